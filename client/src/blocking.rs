@@ -68,8 +68,7 @@ impl BackgroundRuntime {
         })
     }
 
-    /// Runs `work` on the runtime and blocks until it ends. Waits on a channel, because `block_on` would panic in an
-    /// asynchronous task.
+    /// Waits on a channel, because `block_on` would panic in an asynchronous task.
     fn run<T: Send + 'static>(
         &self,
         work: impl Future<Output = Result<T>> + Send + 'static,
@@ -87,9 +86,8 @@ impl BackgroundRuntime {
         result.unwrap_or_else(|panic| resume_unwind(panic))
     }
 
-    /// Runs a shutdown and waits for it. When called on the background thread, which must not block, it only drops the
-    /// future. The asynchronous client, producer or consumer then shuts down in the background once its handles are
-    /// dropped.
+    /// On the background thread, which must not block, this only drops the future. The asynchronous client, producer or
+    /// consumer then shuts down once its handles are dropped.
     fn run_shutdown(&self, shutdown: impl Future<Output = ()> + Send + 'static) {
         let _ = self.run(shutdown.map(Ok));
     }

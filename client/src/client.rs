@@ -1,5 +1,4 @@
-//! [`Client`]: the connections, routes and heartbeats that producers, consumers and administration share. Also has
-//! its builder.
+//! [`Client`] and its builder.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -68,8 +67,8 @@ pub fn builder_inside_server() -> ClientBuilder {
 impl ClientBuilder {
     /// Name servers, `host:port` joined by `;`. The default is the environment variable `NAMESRV_ADDR`.
     ///
-    /// The address of a mini-MQ proxy (port 8081) also works. The proxy then acts as a gateway that relays all
-    /// requests, and the client connects to no other address.
+    /// The address of a gateway (port 8081 of a mini-MQ proxy) also works. The client then connects to no other
+    /// address.
     pub fn name_servers(mut self, addrs: impl Into<String>) -> Self {
         self.name_servers = Some(addrs.into());
         self
@@ -241,10 +240,8 @@ impl ClientBuilder {
             signer: self.credentials.map(CredentialsSource::into_signer),
             ..ClientConfig::default()
         };
-        // `BrokerRequests` handles the requests that brokers send to this client. It is attached to the core below.
         let requests = Arc::new(BrokerRequests::default());
         let remoting = Remoting::with_requests(remoting, requests.clone())?;
-        // `Dialler` opens each connection, directly or through a gateway.
         let dialler = Dialler {
             name_servers: name_servers.clone(),
             uses_local_addresses: self.uses_local_addresses,
@@ -384,9 +381,8 @@ impl Client {
         Admin::new(self.core.clone())
     }
 
-    /// Creates a topic with 8 queues on each broker set (a master and its slaves), and waits for its route. An existing
-    /// topic is left unchanged, so a service can call this at every start. Only a new topic needs the `Create`
-    /// permission.
+    /// Creates a topic with 8 queues on each broker set, and waits for its route. An existing topic is left unchanged,
+    /// so a service can call this at every start. Only a new topic needs the `Create` permission.
     ///
     /// For other settings, or if the name servers know several clusters, call [`Admin::create_topic_in_cluster`].
     ///
@@ -397,8 +393,7 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// [`Error::NoMaster`] while a broker set is down, unless the cluster has a catalog (cluster-wide configuration)
-    /// and another set is running.
+    /// [`Error::NoMaster`] while a broker set is down, unless the cluster has a catalog and another set is running.
     pub async fn create_topic(&self, topic: &str) -> Result<()> {
         self.core.check_open()?;
         let topic = self.core.add_namespace(topic);

@@ -1,6 +1,5 @@
 //! The state that all producers and consumers of one [`Client`](crate::Client) share (`MQClientInstance` of RocketMQ
-//! 4.9.8), with its periodic tasks, its shutdown, and helpers for requests. Producers and consumers register here
-//! as *members*; the application holds *handles* to them.
+//! 4.9.8). They register here as *members*, and the application holds *handles* to them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -36,22 +35,16 @@ use crate::route_table::RouteTable;
 use crate::settings::Settings;
 use crate::shutdown::Shutdown;
 
-/// The version of this crate.
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// Prefix of the groups of producers that send traces.
 pub(crate) const TRACE_GROUP_PREFIX: &str = "_INNER_TRACE_PRODUCER-";
 
 /// The interface between a consumer and the client.
 pub(crate) trait ConsumerMember: Send + Sync {
-    /// The consumer's entry in the client's heartbeat.
     fn heartbeat(&self) -> ConsumerData;
     /// The topics whose routes the consumer needs.
     fn topics(&self) -> Vec<String>;
-    /// Triggers a rebalance. Called when the group's members or a route have changed.
     fn request_rebalance(&self);
-    /// The filters to upload to filter servers.
     fn uploads(&self) -> Vec<FilterUpload>;
-    /// Makes the consumer continue at these offsets.
     fn reset_offsets(
         &self,
         topic: String,
@@ -59,18 +52,15 @@ pub(crate) trait ConsumerMember: Send + Sync {
     ) -> BoxFuture<'static, ()>;
     /// The offsets that were reached in the queues of a topic.
     fn offsets(&self, topic: &str) -> BTreeMap<MessageQueue, i64>;
-    /// The state of the consumer, for tools.
     fn running_info(&self) -> ConsumerRunningInfo;
-    /// Calls the application's handler once with a message supplied by an admin tool, outside normal consumption.
-    /// `None` if the consumer has no handler.
+    /// Calls the handler once with a message from an admin tool, outside normal consumption. `None` if the consumer has
+    /// no handler.
     fn consume_directly(
         &self,
         message: MessageView,
         broker: Option<String>,
     ) -> BoxFuture<'static, Option<ConsumeMessageDirectlyResult>>;
-    /// Whether the consumer's shutdown has started.
     fn is_stopping(&self) -> bool;
-    /// Shuts the consumer down.
     fn stop(&self) -> BoxFuture<'static, ()>;
 }
 
@@ -80,11 +70,9 @@ pub(crate) trait ProducerMember: Send + Sync {
     fn topics(&self) -> Vec<String>;
     /// Asks the application about a transaction and sends the result to the broker at `addr`.
     fn check_transaction(&self, addr: String, check: Command);
-    /// Shuts the producer down.
     fn stop(self: Arc<Self>) -> BoxFuture<'static, ()>;
 }
 
-/// The state that all producers and consumers of a client share.
 pub(crate) struct Core {
     pub(crate) settings: Settings,
     pub(crate) client_id: String,
@@ -147,7 +135,6 @@ impl Core {
         })
     }
 
-    /// Starts the periodic tasks.
     pub(crate) fn start(self: &Arc<Self>) {
         let weak = Arc::downgrade(self);
         self.spawn_until_stop(refresh_routes(
@@ -169,12 +156,10 @@ impl Core {
         tokio::spawn(self.stopping.clone().run_until_cancelled_owned(task));
     }
 
-    /// Adds the client's namespace to a name.
     pub(crate) fn add_namespace(&self, name: &str) -> String {
         self.settings.add_namespace(name)
     }
 
-    /// Removes the client's namespace from a name.
     pub(crate) fn strip_namespace<'a>(&self, name: &'a str) -> std::borrow::Cow<'a, str> {
         self.settings.strip_namespace(name)
     }
@@ -186,7 +171,7 @@ impl Core {
         Ok(())
     }
 
-    /// Sends a request and expects the answer "success".
+    /// Fails unless the answer is a success.
     pub(crate) async fn call(
         &self,
         addr: &str,
@@ -209,7 +194,7 @@ impl Core {
         expect_success(addr, answer)
     }
 
-    /// Called after a route has changed. Requests a heartbeat, for any new brokers, and makes the consumers rebalance.
+    /// Also requests a heartbeat, because the route may have new brokers.
     pub(crate) fn route_changed(&self) {
         self.request_heartbeat();
         for consumer in &self.consumers {
@@ -217,7 +202,6 @@ impl Core {
         }
     }
 
-    /// The topics of all consumers, each once.
     pub(crate) fn consumed_topics(&self) -> BTreeSet<String> {
         self.consumers
             .iter()
@@ -237,7 +221,6 @@ impl Core {
         self.cleanup_tasks.spawn_on(work, &self.runtime);
     }
 
-    /// Shuts the client down in a task of its own, and waits for that.
     pub(crate) async fn shutdown(&self) {
         if let Some(core) = self.weak.upgrade()
             && let Some(shutdown_guard) = self.shutdown.begin()
@@ -250,7 +233,6 @@ impl Core {
         self.shutdown.wait_until_ended().await;
     }
 
-    /// Stops the consumers, then the producers, and then closes the connections.
     async fn stop_all(self: Arc<Self>) {
         let consumers: Vec<_> = self
             .consumers
@@ -285,7 +267,6 @@ impl Drop for Core {
     }
 }
 
-/// Returns the answer if its code is 0, otherwise an error.
 pub(crate) fn expect_success(addr: &str, answer: Command) -> Result<Command> {
     if answer.code == response::SUCCESS {
         return Ok(answer);
@@ -293,7 +274,6 @@ pub(crate) fn expect_success(addr: &str, answer: Command) -> Result<Command> {
     Err(Error::refused(addr, &answer))
 }
 
-/// Maps a refusal with `code` to `Ok(None)`. Other errors are passed on.
 pub(crate) fn none_if_refused<T>(code: i32, result: Result<T>) -> Result<Option<T>> {
     match result {
         Err(error) if error.code() == Some(code) => Ok(None),
@@ -301,15 +281,12 @@ pub(crate) fn none_if_refused<T>(code: i32, result: Result<T>) -> Result<Option<
     }
 }
 
-/// Parses the body of an answer.
 pub(crate) type ReadBody<T> = fn(&[u8]) -> Result<T, BodyError>;
 
-/// Reads the body of an answer.
 pub(crate) fn body_of<T>(addr: &str, answer: &Command, read: ReadBody<T>) -> Result<T> {
     read(&answer.body).map_err(|error| Error::bad_answer(addr, error))
 }
 
-/// A typed header of an answer.
 pub(crate) fn header_of<'a, H: Header<'a>>(addr: &str, answer: &'a Command) -> Result<H> {
     answer
         .header()

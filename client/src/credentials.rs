@@ -31,10 +31,9 @@ impl CredentialsSource {
     }
 }
 
-/// Asks the application for the credentials of each request.
 pub(crate) struct Provider {
     provide: Box<dyn Fn() -> Credentials + Send + Sync>,
-    /// The last credentials returned, which are used if `provide` panics.
+    /// Used if `provide` panics.
     last: Mutex<Option<Credentials>>,
 }
 

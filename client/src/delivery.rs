@@ -33,7 +33,6 @@ struct DeliveryInner {
     queue: Arc<MessageQueue>,
     min_offset: i64,
     max_offset: i64,
-    /// The error text that the application's handler has reported for this message.
     failure: HandlerFailure,
     /// `None` if the message was not fetched by a consumer.
     recipient: Option<Arc<Recipient>>,
@@ -56,8 +55,8 @@ impl Recipient {
 }
 
 impl Delivery {
-    /// Builds a delivery from a stored record. If the record was pulled, `queue` is its queue, and the offsets are that
-    /// queue's bounds at the time.
+    /// If the record was pulled, `queue` is its queue, and the offsets are that queue's bounds at the time. Other
+    /// callers pass `None` and zeros.
     pub(crate) fn new(
         settings: &Settings,
         view: MessageView,
@@ -86,7 +85,6 @@ impl Delivery {
         Ok(body.into())
     }
 
-    /// As [`Self::new`], with a body that is already unpacked.
     pub(crate) fn with_body(
         settings: &Settings,
         view: MessageView,
@@ -154,7 +152,7 @@ impl Delivery {
         &self.shared.body
     }
 
-    /// The unique key that the producer assigned, or the offset message id if there is none.
+    /// The unique id that the producer assigned, or the offset id if there is none.
     pub fn id(&self) -> String {
         match self.shared.view.unique_key() {
             Some(key) => key.to_owned(),
@@ -162,7 +160,7 @@ impl Delivery {
         }
     }
 
-    /// The offset message id, which the broker assigned to this copy.
+    /// The offset id, which the broker assigned to this copy.
     pub fn offset_id(&self) -> String {
         self.shared.view.message_id().to_string()
     }
@@ -222,13 +220,11 @@ impl Delivery {
     }
 
     /// In a retry or a dead letter: the text of the handler's last error, up to 1 KiB. Apache RocketMQ's brokers do not
-    /// store this text. In a group that acknowledges messages individually (POP consumption), only dead letters have
-    /// it.
+    /// store this text. In receive mode, only dead letters have it.
     pub fn last_error(&self) -> Option<&str> {
         (self.local_error.as_deref()).or_else(|| self.property(name::LAST_ERROR))
     }
 
-    /// Counts a failure that is retried in this process, without sending the message back to the broker.
     pub(crate) fn record_local_failure(&mut self) {
         self.local_retries += 1;
         if let Some(text) = self.shared.failure.text() {

@@ -21,8 +21,7 @@ use crate::settings::Settings;
 const BROKER_NAME: &str = "broker-a";
 const HOST: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 
-/// Generates the default message ids. All builders share it, so that ids are unique and a deduplicating handler can be
-/// tested.
+/// All builders share this generator, so that ids are unique and a deduplicating handler can be tested.
 static IDS: LazyLock<UniqueKeyGenerator> = LazyLock::new(|| {
     let salt = random::bits() as u32;
     UniqueKeyGenerator::new(HOST.ip(), std::process::id(), salt, TimeZone::UTC)

@@ -1,7 +1,5 @@
-//! Opens the client's connections. If the client was given a gateway (the proxy's port) in place of name servers, it
-//! dials the gateway and asks it to connect to the server. Otherwise it dials the server directly, and compares a
-//! broker's *fingerprint* (its identifier) with the one registered at the name servers, because behind mapped ports an
-//! address may lead to another cluster.
+//! Opens the client's connections, directly or through a gateway. A direct connection to a broker is checked against
+//! the broker's registered fingerprint, because behind mapped ports an address may lead to another cluster.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -52,7 +50,6 @@ impl Opener for Dialler {
 }
 
 impl Dialler {
-    /// Tries each gateway, beginning with the preferred one.
     async fn dial_through_gateway(&self, addr: &str, mut attempt: Attempt<'_>) -> OpenResult {
         let mut failures = Vec::new();
         for gateway in self.name_servers.preferred_first() {
@@ -64,8 +61,7 @@ impl Dialler {
         Err(failures.join("; ").into())
     }
 
-    /// Dials a server, and verifies its fingerprint if one is known. For a filter server (a process that filters
-    /// messages for one broker), verifies that broker's fingerprint.
+    /// Verifies the server's fingerprint if one is known. For a filter server, verifies that of its broker.
     async fn dial_directly(&self, addr: &str, mut attempt: Attempt<'_>) -> OpenResult {
         let (connection, remoting) = (attempt.dial(addr).await?, attempt.client);
         let fingerprints = &self.name_servers.fingerprints;
@@ -87,7 +83,6 @@ impl Dialler {
         Ok(connection)
     }
 
-    /// Whether the connection leads to the broker that has registered this address.
     async fn is_expected_broker(
         &self,
         addr: &str,
@@ -139,7 +134,6 @@ impl Dialler {
     }
 }
 
-/// Dials a gateway, and asks it to relay the connection to the server at `addr`.
 async fn open_relayed_connection(
     gateway: &str,
     addr: &str,

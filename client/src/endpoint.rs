@@ -1,5 +1,4 @@
-//! Name server discovery: `fetch_endpoint` downloads the name servers' addresses from a configured HTTP URL,
-//! the *endpoint*. Without the Cargo feature `http-lookup`, it is a stub that returns an error.
+//! Downloads the name servers' addresses from a configured HTTP URL, the *endpoint*.
 
 #[cfg(feature = "http-lookup")]
 mod http;

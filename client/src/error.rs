@@ -436,7 +436,6 @@ impl Error {
         }
     }
 
-    /// The refusal that an answer contains.
     pub(crate) fn refused(addr: &str, answer: &Command) -> Self {
         let remark = match answer.ext.get(refusal::FIELD) {
             Some(kind) => format!("{}{REFUSAL_KIND_PREFIX}{kind}]", answer.remark()),
@@ -449,7 +448,6 @@ impl Error {
         }
     }
 
-    /// An error of a file or socket.
     pub(crate) fn io(what: impl Into<String>, source: std::io::Error) -> Self {
         Error::Io {
             what: what.into(),

@@ -81,7 +81,6 @@ impl Error {
         }
     }
 
-    /// Whether access control has refused the request.
     pub(crate) fn is_access_failure(&self) -> bool {
         matches!(
             self.kind(),
@@ -90,8 +89,8 @@ impl Error {
     }
 }
 
-/// Classifies a refusal by access control, or returns `None` for any other refusal. Brokers use the same result codes
-/// for transient failures, so the error text (`remark`) has to be inspected.
+/// `None` unless access control has refused. Brokers use the same result codes for transient failures, so the error
+/// text (`remark`) has to be inspected.
 fn access_failure(code: i32, remark: &str) -> Option<ErrorKind> {
     let has_any = |parts: &[&str]| parts.iter().any(|part| remark.contains(part));
     let names_exception = has_any(&[

@@ -2,8 +2,7 @@
 //! `cargo run -p minimq-client --example NAME`; it connects to `NAMESRV_ADDR`, or else to 127.0.0.1:9876. Each example
 //! verifies its result and exits, except `axum_service`, which runs until a signal.
 
-/// For each pair of example name and title, declares an empty module whose documentation shows the source of
-/// `examples/NAME.rs`.
+/// Declares an empty module for each example, whose documentation shows the source.
 macro_rules! pages {
     ($($name:ident $title:literal)*) => {$(
         #[doc = $title]

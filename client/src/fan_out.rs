@@ -1,6 +1,5 @@
 //! Sends requests such as heartbeats to many servers in parallel, so that a hung server delays neither the other
 //! servers nor the caller.
-//! `StateUpdates` also keeps the requests to each server in order.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,8 +23,8 @@ const GRACE: Duration = Duration::from_secs(1);
 /// the request was abandoned, for example because the client stopped.
 pub(crate) type PendingRequest = Shared<BoxFuture<'static, Result<()>>>;
 
-/// Runs a request in its own task, which ends with the client. `request` must not hold an `Arc<Core>` (the client's
-/// shared state) while it waits, as that would keep the client alive.
+/// Runs a request in its own task, which ends with the client. `request` must not hold an `Arc<Core>` while it waits,
+/// as that would keep the client alive.
 pub(crate) fn spawn(
     core: &Core,
     request: impl Future<Output = Result<()>> + Send + 'static,
@@ -37,7 +36,6 @@ pub(crate) fn spawn(
         .shared()
 }
 
-/// Succeeds if the server has answered with success.
 pub(crate) fn check_accepted(addr: &str, answer: Result<Command, CallError>) -> Result<()> {
     expect_success(addr, answer?).map(drop)
 }

@@ -23,7 +23,7 @@ impl Features {
         "zstd",
     ]);
 
-    /// Fails if the build lacks `feature`. `setting` names the client option that needs it, for the error message.
+    /// `setting` names the client option that needs the feature, for the error message.
     pub(crate) fn require(self, feature: &str, setting: &'static str) -> Result<()> {
         match self.0.contains(&feature) {
             true => Ok(()),
@@ -31,7 +31,6 @@ impl Features {
         }
     }
 
-    /// Fails if the build lacks the feature for this compression algorithm.
     pub(crate) fn require_compression(self, kind: CompressionType) -> Result<(), CompressionError> {
         match self.0.contains(&kind.feature()) {
             true => Ok(()),

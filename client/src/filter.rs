@@ -82,7 +82,7 @@ impl Filter {
         }
     }
 
-    /// Messages that a WebAssembly module keeps. Filter servers beside the brokers run the module.
+    /// Messages that a WebAssembly module keeps. Filter servers run the module.
     pub fn wasm(module: impl Into<Bytes>) -> Self {
         let module = module.into();
         let name = format!("minimq.wasm.x{:08x}x{}", body_crc(&module), module.len());
@@ -123,7 +123,6 @@ impl From<&str> for Filter {
     }
 }
 
-/// A topic with the filter for its messages.
 #[derive(Debug)]
 pub(crate) struct Subscription {
     pub(crate) topic: String,
@@ -185,7 +184,6 @@ impl Subscription {
         matches!(self.filter.kind, Kind::Sql(_))
     }
 
-    /// `TAG` or `SQL92`.
     pub(crate) fn expression_type(&self) -> &'static str {
         if self.is_sql() { "SQL92" } else { "TAG" }
     }
@@ -199,7 +197,7 @@ impl Subscription {
         }
     }
 
-    /// Whether a message with this tag matches. Needed because brokers only compare hashes of tags.
+    /// The client checks tags again, because brokers compare only the hashes of tags.
     pub(crate) fn matches_tag(&self, tag: Option<&str>) -> bool {
         self.tags.matches(tag)
     }
@@ -216,7 +214,7 @@ impl Subscription {
         }
     }
 
-    /// What has to be uploaded to filter servers. `None` unless the filter is WebAssembly.
+    /// `None` unless the filter is WebAssembly.
     pub(crate) fn filter_upload(&self, group: &str) -> Option<FilterUpload> {
         match &self.filter.kind {
             Kind::Wasm { name, module } => Some(FilterUpload {
@@ -230,7 +228,6 @@ impl Subscription {
     }
 }
 
-/// A WebAssembly filter to upload to filter servers.
 #[derive(Debug, Clone)]
 pub(crate) struct FilterUpload {
     pub(crate) group: String,

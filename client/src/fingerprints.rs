@@ -1,8 +1,6 @@
 //! [`Fingerprints`]: caches the fingerprint (identifier) that the name servers list for each broker address. On
 //! connecting, the client compares it with the broker's own, to detect an address that leads to another cluster's
 //! broker.
-//!
-//! Also records which broker each filter server (a process that filters messages for one broker) belongs to.
 
 use std::collections::BTreeMap;
 
@@ -14,19 +12,17 @@ use minimq_protocol::internal::fingerprint::fingerprints_in;
 #[derive(Debug, Default)]
 pub(crate) struct Fingerprints {
     by_address: DashMap<String, String>,
-    /// Maps a filter server's address to that of its broker.
     broker_by_filter_server: DashMap<String, String>,
 }
 
 impl Fingerprints {
-    /// Records the fingerprints in a name server's answer.
     pub(crate) fn record(&self, answer: &Command) {
         for (addr, fingerprint) in fingerprints_in(answer) {
             self.by_address.insert(addr.into(), fingerprint.into());
         }
     }
 
-    /// Records the filter servers of a topic route. `table` maps a broker's address to those of its filter servers.
+    /// `table` maps a broker's address to those of its filter servers.
     pub(crate) fn record_filter_servers(&self, table: &BTreeMap<String, Vec<String>>) {
         for (broker, servers) in table {
             for server in servers {

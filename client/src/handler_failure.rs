@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-/// The failure details of the current handler call, shared by all clones of the `Delivery` (the received message).
+/// The failure details of the current handler call, shared by all clones of the `Delivery`.
 #[derive(Debug, Default)]
 pub(crate) struct HandlerFailure(Mutex<FailureDetails>);
 

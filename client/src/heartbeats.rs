@@ -1,8 +1,5 @@
 //! Sends the heartbeats that register this client's producer and consumer groups at the brokers, and unregisters the
-//! groups that it leaves. `Core` is the state shared by all producers and consumers of a client.
-//!
-//! A round of heartbeats also *uploads* the consumers' WebAssembly filters to the filter servers, the processes that
-//! run those filters for the brokers.
+//! groups that it leaves.
 
 use std::sync::Weak;
 use std::time::Duration;
@@ -28,25 +25,22 @@ enum Group {
 }
 
 impl Core {
-    /// Requests a heartbeat soon.
     pub(crate) fn request_heartbeat(&self) {
         self.heartbeat_requested.notify_one();
     }
 
-    /// Sends a heartbeat to every known broker, and uploads the consumers' filters to filter servers. Once one server
-    /// has answered, waits only briefly for the rest.
+    /// Also uploads the consumers' filters. Once one server has answered, waits only briefly for the rest.
     pub(crate) async fn heartbeat(&self) {
         let mut requests = self.start_heartbeats();
         requests.extend(self.start_uploads());
         fan_out::wait(requests, self.settings.request_timeout).await;
     }
 
-    /// As [`heartbeat`](Self::heartbeat), without the filters.
     pub(crate) async fn heartbeat_without_uploads(&self) {
         fan_out::wait(self.start_heartbeats(), self.settings.request_timeout).await;
     }
 
-    /// Starts a heartbeat to each known broker. Slaves get one only if there are consumers.
+    /// Slaves get a heartbeat only if there are consumers.
     fn start_heartbeats(&self) -> Vec<PendingRequest> {
         self.heartbeats.forget_idle_servers();
         let has_consumers = !self.consumers.is_empty();
@@ -101,12 +95,10 @@ impl Core {
         data
     }
 
-    /// Tells every broker that this client has left the producer group.
     pub(crate) async fn unregister_producer(&self, group: &str) {
         self.unregister(Group::Producer(group.to_owned())).await;
     }
 
-    /// Tells every broker that this client has left the consumer group.
     pub(crate) async fn unregister_consumer(&self, group: &str) {
         self.unregister(Group::Consumer(group.to_owned())).await;
     }
@@ -122,8 +114,7 @@ impl Core {
         fan_out::wait(requests, self.settings.request_timeout).await;
     }
 
-    /// Unregisters the group at one broker in the background. Ends with `Error::Closed`, sending nothing, if the client
-    /// has rejoined the group.
+    /// Ends with `Error::Closed`, sending nothing, if the client has rejoined the group.
     fn start_unregistering(
         &self,
         addr: String,
@@ -177,7 +168,7 @@ impl Group {
     }
 }
 
-/// Builds a heartbeat with the language and library version that admin tools display. The protocol version stays that
+/// The request names the language and the library version, which admin tools display. The protocol version stays that
 /// of RocketMQ 4.9.8, because brokers use it to decide what a client supports.
 fn heartbeat_request(body: bytes::Bytes) -> Command {
     let mut heartbeat = Command::request(request::HEART_BEAT).with_body(body);
@@ -185,8 +176,8 @@ fn heartbeat_request(body: bytes::Bytes) -> Command {
     heartbeat.with_ext(ClientVersions::FIELD, VERSION)
 }
 
-/// The background task that starts a round of heartbeats and uploads periodically and on request, without waiting for
-/// the answers. Ends when the client is dropped.
+/// Starts a round of heartbeats and uploads periodically and on request, without waiting for the answers. Ends when the
+/// client is dropped.
 pub(crate) async fn send_heartbeats(core: Weak<Core>) {
     while let Some(core) = core.upgrade() {
         core.start_heartbeats();

@@ -24,7 +24,6 @@ pub enum MessageKind {
 }
 
 impl MessageKind {
-    /// Classifies a message. A delayed message has a delay level, or a property that requests a delivery time.
     fn of(properties: Properties<'_>) -> Self {
         if properties.get(property::TRAN_MSG) == Some("true") {
             Self::Half

@@ -31,6 +31,28 @@
 //! # }
 //! ```
 //!
+//! # Terms
+//!
+//! | term | meaning |
+//! |---|---|
+//! | broker, broker set | A *broker* stores messages. A *set* is a *master*, which accepts sends, and the *slaves* that copy it. They share one broker name. |
+//! | name server, route | A *name server* tells clients which brokers have a topic. That answer is the topic's *route*. |
+//! | gateway | A port of mini-MQ's proxy, through which a client reaches all servers at one address. |
+//! | catalog | The settings of a whole mini-MQ cluster, such as its topics and groups, if the name servers keep them. |
+//! | queue, offset | A topic is divided into *queues*, which other systems call partitions. An *offset* is a position in a queue. |
+//! | group, member | Each consumer *group* gets every message of its topics. Its consumers, the *members*, share that work. |
+//! | pull mode | The default: members divide the queues among themselves, *rebalance* when one joins or leaves, and *commit* their offsets. |
+//! | receive mode | RocketMQ's POP: any member may get any message, and acknowledges it separately. The broker hides a delivered message for its *invisible time*, and then delivers it again unless it was acknowledged. |
+//! | retry topic, dead letter | A failed message comes again later, in pull mode through the group's *retry topic*. After its last attempt it is a *dead letter*, which waits in the topic `%DLQ%GROUP` for an operator. |
+//! | message group | Messages that keep their order, such as the events of one purchase. |
+//! | unique id, offset id | The producer gives a message its *unique id*. The broker gives each stored copy an *offset id*, made of its address and a position in its log. |
+//! | timed message, delay level | A *timed* message has its own delivery time. A *delay level* selects one of the broker's fixed delays instead. |
+//! | half message, checker | The *half message* of an open transaction is hidden from consumers. If the broker gets no decision, it asks the producer's *checker*. |
+//! | filter server | A process beside a broker that runs WebAssembly filters. |
+//! | deployed, attached | A *deployed* filter is stored at the brokers under a name and version. An *attached* filter is set there for one group and topic, so the members need no change. |
+//! | quota | A broker's rate limit for a topic, a group or an account. |
+//! | namespace | A prefix that a client [can add](ClientBuilder::namespace) to the names of all its topics and groups. |
+//!
 //! # Which consumer to take
 //!
 //! | you want | take |
@@ -87,9 +109,16 @@
 //!
 //! # Reading the code
 //!
-//! Begin with [`client`](Client), the shared part. Continue with `core` (requests and
-//! groups) and [`route`], then `producer/` and `consumer/`, whose pure parts are [`rebalance`] and
-//! `process_queue`. [`admin`] is independent of these.
+//! Begin with [`client`](Client) and `core`, the state that a client's producers and consumers share. Continue with
+//! [`route`], then `producer/` and `consumer/`, whose pure parts are [`rebalance`] and `process_queue`. [`admin`] is
+//! independent of these. The code has a few more terms:
+//!
+//! - Broker id 0 is the master of a set.
+//! - A broker's *fingerprint* identifies it, so that a client notices an address that leads to another cluster.
+//! - A *provisional* route stands for a topic that brokers will create at the first send. It is derived from the route
+//!   of their template topic.
+//! - A *lost* master has left a route, and is expected back.
+//! - A topic's *order configuration* is a fixed list of brokers and queue counts at the name servers.
 #![forbid(unsafe_code)]
 
 pub mod admin;

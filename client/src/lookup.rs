@@ -1,5 +1,4 @@
-//! The methods of `Core` (a client's shared state) that find the routes of topics and the addresses of brokers, in the
-//! route cache or at the name servers. The periodic refresh of routes is in the module `core`.
+//! Finds the routes of topics and the addresses of brokers, in the route cache or at the name servers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,13 +21,12 @@ use crate::route_table::FailedFetch;
 const MIN_ERROR_REFRESH_INTERVAL: Duration = Duration::from_millis(700);
 
 impl Core {
-    /// Gets a route from a name server, without changing the route table.
+    /// Leaves the route table unchanged.
     pub(crate) async fn fetch_route(&self, topic: &str) -> Result<Route> {
         self.fetch_route_within(topic, self.settings.request_timeout)
             .await
     }
 
-    /// As [`fetch_route`](Self::fetch_route), with this time limit for each name server.
     pub(crate) async fn fetch_route_within(&self, topic: &str, timeout: Duration) -> Result<Route> {
         let header = GetRouteInfoRequest {
             topic,
@@ -48,8 +46,6 @@ impl Core {
         match answer.code {
             response::SUCCESS if !answer.body.is_empty() => {
                 let data = body_of(&addr, &answer, TopicRouteData::from_json)?;
-                // Remember each filter server's broker, whose identity is verified when connecting to that filter
-                // server.
                 self.name_servers
                     .fingerprints
                     .record_filter_servers(&data.filter_server_table);
@@ -79,7 +75,7 @@ impl Core {
         })
     }
 
-    /// Runs `lookup`, but fails at `deadline`, which may come before the request's own timeout.
+    /// `deadline` may come before the request's own timeout.
     pub(crate) async fn with_lookup_deadline<T>(
         &self,
         topic: &str,
@@ -103,7 +99,6 @@ impl Core {
         })
     }
 
-    /// The route of a topic. Fetched if it is not known.
     pub(crate) async fn route(&self, topic: &str) -> Result<Arc<Route>> {
         match self.routes.get(topic) {
             Some(route) => Ok(route),
@@ -153,7 +148,6 @@ impl Core {
             self.routes.failed_fetches.remove(topic);
         }
         let route = Arc::new(fetched?);
-        // `false`: the route is not provisional. `put` returns whether it has changed.
         if self.routes.put(topic, route.clone(), false) {
             self.route_changed();
         }
@@ -164,7 +158,7 @@ impl Core {
     pub(crate) async fn refresh_routes(&self, topics: &[String], max_age: Duration) {
         for chunk in topics.chunks(8) {
             join_all(chunk.iter().map(|topic| async move {
-                // Log a failure, except for topics that brokers create on demand, which may well not exist yet.
+                // Brokers create some topics on demand, so those may well not exist yet.
                 if let Err(error) = self.refresh_route(topic, max_age).await
                     && !(self.is_provisional(topic) || topic.starts_with(name::RETRY_PREFIX))
                 {
@@ -175,8 +169,8 @@ impl Core {
         }
     }
 
-    /// Refreshes a route after an error. Rate-limited, because all queues of a broker fail together. Failed refreshes
-    /// count towards the limit too, since the name servers may not know the topic meanwhile.
+    /// Rate-limited, because all queues of a broker fail together. Failed refreshes count towards the limit too, since
+    /// the name servers may not know the topic meanwhile.
     pub(crate) async fn refresh_route_after_error(&self, topic: &str) {
         if self
             .routes
@@ -186,8 +180,7 @@ impl Core {
         }
     }
 
-    /// The route for sending to a topic. If the topic does not exist, returns a provisional route, derived from the
-    /// template topic from which brokers auto-create it. `queues` is the queue count for that case.
+    /// If the topic does not exist, returns a provisional route with up to `queues` queues at each broker.
     pub(crate) async fn route_to_send(&self, topic: &str, queues: i32) -> Result<Arc<Route>> {
         if let Some(cached) = self.routes.topics.get(topic)
             && !cached.route.writable.is_empty()
@@ -202,7 +195,6 @@ impl Core {
                     Err(error) => return Err(error),
                 };
                 let route = Arc::new(template.for_new_topic(topic, queues));
-                // `true`: the route is provisional until the brokers have created the topic.
                 if self.routes.put(topic, route.clone(), true) {
                     self.route_changed();
                 }
@@ -212,7 +204,6 @@ impl Core {
         }
     }
 
-    /// Whether the brokers have not created the topic yet, so that its route may still change.
     pub(crate) fn is_provisional(&self, topic: &str) -> bool {
         self.routes
             .topics
@@ -220,7 +211,6 @@ impl Core {
             .is_some_and(|cached| cached.provisional)
     }
 
-    /// The address of a broker's master.
     pub(crate) async fn master(&self, topic: &str, broker_name: &str) -> Result<String> {
         if let Some(addr) = self.routes.master(broker_name) {
             return Ok(addr);

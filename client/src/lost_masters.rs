@@ -1,6 +1,5 @@
-//! A background task of the client that polls the name servers for *lost masters*: master brokers that have disappeared
-//! from the routes of consumed topics. The client sends no request to such a master, so without polling it would notice
-//! the master's return only at the next periodic route refresh.
+//! Polls the name servers for the lost masters of consumed topics. The client sends no request to such a master, so
+//! without polling it would notice the master's return only at the next periodic route refresh.
 
 use std::collections::BTreeMap;
 use std::sync::Weak;
@@ -10,7 +9,6 @@ use futures_util::future::join_all;
 
 use crate::core::Core;
 
-/// How often the name servers are asked about a lost master.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs until the client is dropped. Each round makes one route request for each lost master, however many topics it
@@ -27,7 +25,7 @@ pub(crate) async fn poll_lost_masters(core: Weak<Core>) {
     }
 }
 
-/// Maps the broker name of each lost master to the consumed topics whose routes have lost that master.
+/// By broker name: the consumed topics whose routes have lost its master.
 fn lost_masters(core: &Core) -> BTreeMap<String, Vec<String>> {
     let mut lost: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for topic in core.consumed_topics() {
@@ -38,11 +36,9 @@ fn lost_masters(core: &Core) -> BTreeMap<String, Vec<String>> {
     lost
 }
 
-/// Refreshes the route of one of the master's topics, and those of the others if the master is back.
 async fn poll_master(core: &Core, broker: &str, topics: &[String], round: usize) {
     // Rotate through the topics, because one of them may have been deleted at that broker.
     let topic = &topics[round % topics.len()];
-    // A maximum age of zero bypasses the route cache.
     let route = core.refresh_route(topic, Duration::ZERO).await;
     if route.is_ok_and(|route| route.has_master(broker)) {
         let others: Vec<_> = topics

@@ -128,7 +128,7 @@ impl Message {
         )
     }
 
-    /// Sets a timer property, replacing any earlier one. `WISHES` lists the properties that request a delivery time.
+    /// Replaces any earlier timer. `WISHES` lists the properties that request a delivery time.
     fn with_timer(mut self, property: &'static str, time: Duration) -> Self {
         self.reserved_properties
             .retain(|(existing, _)| !WISHES.contains(existing));
@@ -150,7 +150,7 @@ impl Message {
     }
 
     /// Sets the priority. The message goes to the queue with this id, or to the topic's last queue if the priority is
-    /// higher. On a topic with `message.type=PRIORITY`, consumers in receive (POP) mode get higher priorities first.
+    /// higher. On a topic with `message.type=PRIORITY`, consumers in receive mode get higher priorities first.
     ///
     /// The send is refused if the message is also delayed, in a message group, in a transaction or in an explicit batch.
     pub fn priority(self, priority: u16) -> Self {
@@ -163,7 +163,6 @@ impl Message {
             .any(|(name, value)| name == name::PRIORITY && priority_of(value).is_some())
     }
 
-    /// Whether the message is delayed, transactional or in a message group, none of which can have a priority.
     fn excludes_priority(&self) -> bool {
         self.is_delayed()
             || self.reserved_property(name::TRAN_MSG).is_some()
@@ -233,7 +232,6 @@ impl Message {
         self.delay_level > 0 || self.is_timed() || self.has_user_timer_property()
     }
 
-    /// Delayed messages, those with a priority and those for retry topics cannot be part of a batch.
     pub(crate) fn may_be_batched(&self) -> bool {
         !self.is_delayed() && !self.has_priority() && !self.topic.starts_with(names::RETRY_PREFIX)
     }
@@ -253,7 +251,6 @@ impl Message {
         self.reserved_properties.push((name, value.into()));
     }
 
-    /// Whether this library has set properties of the message.
     pub(crate) fn has_reserved(&self) -> bool {
         !self.reserved_properties.is_empty()
     }
@@ -266,13 +263,11 @@ impl Message {
         found.map(|(_, value)| value.as_str())
     }
 
-    /// Checks whether the message can be sent.
     pub(crate) fn check(&self, max_size: usize) -> Result<()> {
         names::check_topic(&self.topic)?;
         self.check_content(max_size)
     }
 
-    /// As [`check`](Self::check), without the topic.
     pub(crate) fn check_content(&self, max_size: usize) -> Result<()> {
         let refuse = |reason: Cow<'static, str>| {
             Err(Error::Message {
@@ -325,8 +320,7 @@ impl Message {
         Ok(())
     }
 
-    /// Calls `visit` with the name and value of each property, in order, except for the unique key (the
-    /// client-generated message id).
+    /// Visits the properties in order, except for the unique key.
     fn each_property(&self, mut visit: impl FnMut(&str, &str)) {
         for (name, value) in &self.user_properties {
             visit(name, value);
@@ -354,14 +348,13 @@ impl Message {
         len
     }
 
-    /// The properties text with the unique key. Returns an error if the text is too long for a record.
+    /// Fails if the text is too long for a record.
     pub(crate) fn properties(&self, unique_key: &str) -> Result<PropertiesBuf> {
         let mut text = PropertiesBuf::new();
         self.put_properties(&mut text, unique_key)?;
         Ok(text)
     }
 
-    /// As [`properties`](Self::properties), but writes into `text`.
     pub(crate) fn put_properties(&self, text: &mut PropertiesBuf, unique_key: &str) -> Result<()> {
         self.each_property(|name, value| {
             text.push(name, value);

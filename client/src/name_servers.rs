@@ -1,6 +1,5 @@
-//! The client's list of name servers. Sends lookups to a preferred server, and fails over if it does not answer
-//! (`MQClientAPIImpl` of RocketMQ 4.9.8). The list may instead contain *gateways*: proxies through which all servers of
-//! the cluster are reached.
+//! The client's list of name servers or gateways. Lookups go to a preferred server, and fail over if it does not answer
+//! (`MQClientAPIImpl` of RocketMQ 4.9.8).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,19 +20,16 @@ use crate::random;
 /// How long a name server may take before the next one is asked too.
 const HEDGE_DELAY: Duration = Duration::from_millis(300);
 
-/// The known name servers, and which of them is preferred.
 #[derive(Debug, Default)]
 pub(crate) struct NameServers {
     state: RwLock<State>,
-    /// The identifier that the name servers list for each broker address. On connecting, the client compares it with
-    /// the broker's own, to detect an address that leads to another cluster's broker.
     pub(crate) fingerprints: Fingerprints,
 }
 
 #[derive(Debug, Default)]
 struct State {
     list: Vec<Arc<str>>,
-    /// The index in `list` of the preferred server, which is asked first.
+    /// The index in `list` of the server that is asked first.
     preferred: usize,
     /// The cluster-internal addresses of the name servers, if the last answer came from a gateway.
     behind_gateway: Option<Vec<Arc<str>>>,
@@ -64,7 +60,6 @@ impl NameServers {
         self.state.read().list.clone()
     }
 
-    /// The list in the order in which to try it.
     pub(crate) fn preferred_first(&self) -> Vec<Arc<str>> {
         let state = self.state.read();
         let mut list = state.list.clone();
@@ -72,21 +67,19 @@ impl NameServers {
         list
     }
 
-    /// The cluster-internal addresses of the name servers, if the last answer came from a gateway.
     pub(crate) fn behind_gateway(&self) -> Option<Vec<Arc<str>>> {
         self.state.read().behind_gateway.clone()
     }
 
-    /// Records the broker fingerprints in an answer, and whether it came from a gateway. A gateway adds
-    /// `GATEWAY_FIELD`, which tells the client to reach every server through it, and lists the name servers behind it.
+    /// A gateway adds `GATEWAY_FIELD`, which tells the client to reach every server through it, and lists the name
+    /// servers behind it.
     pub(crate) fn record_answer(&self, answer: &Command) {
         self.fingerprints.record(answer);
         self.state.write().behind_gateway = answer.ext.get(GATEWAY_FIELD).map(parse);
     }
 
-    /// Sends a request to the preferred name server. If that fails or is slow, asks the others too, each once. Returns
-    /// the address of the first server that answers, and its answer. The request must be read-only, since several
-    /// servers may get it.
+    /// Returns the address of the first server that answers, and its answer. If the preferred server fails or is slow,
+    /// the others are asked too, each once, so the request must be read-only.
     pub(crate) async fn call(
         &self,
         remoting: &Remoting,
@@ -101,7 +94,6 @@ impl NameServers {
         let mut gateway_failure = None;
         let mut calls = FuturesUnordered::new();
         let mut last_error = None;
-        // Each round asks one more server, and waits up to `HEDGE_DELAY` for any outstanding call.
         loop {
             if let Some(index) = unasked.next() {
                 let call =
@@ -128,7 +120,6 @@ impl NameServers {
                     // A server that has closed the connection is running, and its error tells more.
                     last_error = last_error.filter(is_closed).or(Some(error));
                 }
-                // All servers were asked, and all have failed.
                 Ok(None) => break,
                 Err(_still_waiting) => {}
             }

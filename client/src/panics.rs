@@ -3,7 +3,7 @@
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// Calls application code. A panic is logged under the name `what`, and its message is returned as the error.
+/// A panic is logged under the name `what`, and its message is returned as the error.
 pub(crate) fn catch_panic<T>(what: &str, code: impl FnOnce() -> T) -> Result<T, String> {
     catch_unwind(AssertUnwindSafe(code)).map_err(|panic| {
         let panic = panic_text(&*panic);

@@ -9,28 +9,24 @@ use std::collections::{BTreeMap, VecDeque};
 /// Limits on a queue's unfinished messages. Pulling pauses when one is reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct BufferLimits {
-    /// Maximum number of messages.
     pub(crate) messages: usize,
-    /// Maximum total size of the bodies.
+    /// The total size of the bodies.
     pub(crate) bytes: usize,
     /// Maximum offset distance between the first and the last unfinished message. `None` for ordered consumption.
     pub(crate) span: Option<i64>,
 }
 
-/// Messages of one queue by queue offset.
 #[derive(Debug)]
 pub(crate) struct ProcessQueue<M> {
-    /// The messages not yet taken, each with its offset, in offset order.
+    /// Each message with its offset, in offset order.
     waiting: VecDeque<(i64, M)>,
-    /// Sizes of all messages that are not finished, by offset. They are waiting or being consumed.
+    /// The sizes of the messages, by offset.
     unfinished: BTreeMap<i64, usize>,
     bytes: usize,
-    /// The offset of the next pull.
     next_offset: i64,
 }
 
 impl<M> ProcessQueue<M> {
-    /// An empty buffer whose first pull is at offset `start`.
     pub(crate) fn new(start: i64) -> Self {
         Self {
             waiting: VecDeque::new(),
@@ -55,13 +51,12 @@ impl<M> ProcessQueue<M> {
         self.next_offset = self.next_offset.max(next);
     }
 
-    /// Removes up to `max` waiting messages for consumption.
     pub(crate) fn take(&mut self, max: usize) -> Vec<(i64, M)> {
         let count = self.waiting.len().min(max);
         self.waiting.drain(..count).collect()
     }
 
-    /// Puts back the messages that were taken last. They are the next to be taken.
+    /// Makes taken messages wait again, in offset order. Ignores those that are finished.
     pub(crate) fn put_back(&mut self, messages: Vec<(i64, M)>) {
         for (offset, message) in messages.into_iter().rev() {
             if self.unfinished.contains_key(&offset) {
@@ -71,7 +66,6 @@ impl<M> ProcessQueue<M> {
         }
     }
 
-    /// Marks a message as finished.
     pub(crate) fn finish(&mut self, offset: i64) {
         if let Some(size) = self.unfinished.remove(&offset) {
             self.bytes -= size;
@@ -87,7 +81,6 @@ impl<M> ProcessQueue<M> {
             .unwrap_or(self.next_offset)
     }
 
-    /// The offset of the next pull.
     pub(crate) fn next_offset(&self) -> i64 {
         self.next_offset
     }
@@ -97,12 +90,10 @@ impl<M> ProcessQueue<M> {
         self.unfinished.len()
     }
 
-    /// The number of unfinished messages that were not taken.
     pub(crate) fn waiting_count(&self) -> usize {
         self.waiting.len()
     }
 
-    /// Bytes of the unfinished messages.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -115,7 +106,7 @@ impl<M> ProcessQueue<M> {
         ))
     }
 
-    /// Whether pulling must pause. Always false if there are no messages.
+    /// Always false if there are no messages.
     pub(crate) fn is_full(&self, limits: &BufferLimits) -> bool {
         let Some((first, last)) = self.bounds() else {
             return false;

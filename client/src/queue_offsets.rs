@@ -1,5 +1,4 @@
-//! Requests for the offsets of queues and consumer groups, shared by consumers and `Admin`. Numbers in parentheses are
-//! request codes.
+//! Requests for the offsets of queues and consumer groups, shared by consumers and `Admin`.
 
 use std::time::Duration;
 
@@ -25,7 +24,6 @@ pub(crate) enum OffsetSource {
 }
 
 impl Core {
-    /// Sends a request to a broker of a queue. Returns the header of the answer.
     async fn query_broker<H: for<'a> Header<'a>>(
         &self,
         source: OffsetSource,
@@ -40,7 +38,7 @@ impl Core {
         header_of(&addr, &self.call(&addr, request, timeout).await?)
     }
 
-    /// The offset after the last message of a queue (30).
+    /// The offset after the last message of a queue.
     pub(crate) async fn max_offset(
         &self,
         source: OffsetSource,
@@ -58,7 +56,6 @@ impl Core {
         Ok(answer.offset)
     }
 
-    /// The first offset of a queue (31).
     pub(crate) async fn min_offset(
         &self,
         source: OffsetSource,
@@ -76,7 +73,7 @@ impl Core {
         Ok(answer.offset)
     }
 
-    /// Searches a queue by store time, in ms since 1970 (29). Returns the offset of the nearest message or, with the
+    /// Searches a queue by store time, in ms since 1970. Returns the offset of the nearest message or, with the
     /// `boundary_type` `LOWER`, of the first message at or after that time.
     pub(crate) async fn offset_at(
         &self,
@@ -139,8 +136,8 @@ impl Core {
         Ok(none_if_refused::<NoHeader>(response::QUERY_NOT_FOUND, answer)?.is_some())
     }
 
-    /// A group's offset in a queue at the broker `addr` (14). For a group without a committed offset, this is the
-    /// broker's default start offset, or `None` if the broker answers "not found".
+    /// A group's offset in a queue at the broker `addr`. For a group without a committed offset, this is the broker's
+    /// default start offset, or `None` if the broker answers "not found".
     pub(crate) async fn stored_offset(
         &self,
         addr: &str,
@@ -167,7 +164,6 @@ impl Core {
     }
 }
 
-/// The request that stores a group's offset in a queue (15).
 pub(crate) fn commit_offset_request(group: &str, queue: &MessageQueue, offset: i64) -> Command {
     let header = UpdateConsumerOffsetRequest {
         consumer_group: group,

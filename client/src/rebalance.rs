@@ -121,7 +121,7 @@ impl Allocation {
         }
     }
 
-    /// The queues of the member `client_id`, which is at `index` in `member_ids`. Both lists are sorted.
+    /// `index` is the position of `client_id` in `member_ids`. Both lists are sorted.
     fn share(
         &self,
         client_id: &str,
@@ -221,7 +221,6 @@ impl std::fmt::Debug for Allocation {
     }
 }
 
-/// Implements `Allocation::Nearby`: groups queues and members by room, and applies `inner` to each room.
 fn nearby(
     inner: &Allocation,
     rooms: &dyn Rooms,
@@ -261,7 +260,6 @@ fn nearby(
     Ok(assigned)
 }
 
-/// The hash ring: members by their hashes.
 fn ring(member_ids: &[String], virtual_nodes: usize) -> BTreeMap<u32, &str> {
     let nodes = member_ids.iter().flat_map(|id| {
         (0..virtual_nodes).map(move |node| (ring_hash(&format!("{id}-{node}")), id.as_str()))
@@ -269,7 +267,6 @@ fn ring(member_ids: &[String], virtual_nodes: usize) -> BTreeMap<u32, &str> {
     nodes.collect()
 }
 
-/// The first member at or after the key's hash, wrapping around the ring.
 fn owner<'a>(ring: &BTreeMap<u32, &'a str>, key: &str) -> Option<&'a str> {
     let at = ring_hash(key);
     ring.range(at..)
@@ -278,7 +275,6 @@ fn owner<'a>(ring: &BTreeMap<u32, &'a str>, key: &str) -> Option<&'a str> {
         .map(|(_, id)| *id)
 }
 
-/// The first four bytes of the MD5 sum.
 fn ring_hash(key: &str) -> u32 {
     let sum = Md5::digest(key.as_bytes());
     let (first, _) = sum.split_at(4);

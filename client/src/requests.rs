@@ -1,5 +1,4 @@
-//! Handles the requests that brokers send to this client: rebalance notifications, transaction checks, offset resets,
-//! status queries, direct consumption for admin tools, and replies of request-reply messaging.
+//! Handles the requests that brokers send to this client.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -23,14 +22,13 @@ use crate::core::Core;
 use crate::delivery::Delivery;
 use crate::error::Error;
 
-/// Handles requests of brokers as long as the client exists.
 #[derive(Default)]
 pub(crate) struct BrokerRequests {
     core: OnceLock<Weak<Core>>,
 }
 
 impl BrokerRequests {
-    /// Connects this handler to the client's shared state, which is created after it.
+    /// The `Core` is created after this handler.
     pub(crate) fn set_core(&self, core: &Arc<Core>) {
         let _ = self.core.set(Arc::downgrade(core));
     }
@@ -74,7 +72,7 @@ impl ServerRequests for BrokerRequests {
     }
 }
 
-/// Dispatches a request by its code. An error is the remark with which the caller refuses it.
+/// An error is the remark with which the caller refuses the request.
 fn handle(core: &Arc<Core>, command: &Command, answers: &mut Answers<'_>) -> Result<(), String> {
     match command.code {
         request::NOTIFY_CONSUMER_IDS_CHANGED => {
@@ -209,7 +207,6 @@ fn consume_directly(
     Ok(())
 }
 
-/// Handles a reply that a broker forwards: rebuilds the message and passes it to the caller that waits for it.
 fn handle_reply(core: &Arc<Core>, command: &Command) -> Result<(), String> {
     let header: ReplyMessageRequest = header(command)?;
     let mut properties = PropertiesBuf::new();
@@ -252,7 +249,6 @@ fn handle_reply(core: &Arc<Core>, command: &Command) -> Result<(), String> {
     };
     let record: Bytes = record.encode().map_err(|error| error.to_string())?;
     let view = MessageView::parse(record).map_err(|error| error.to_string())?;
-    // A reply has no queue, and so no minimum and maximum offsets.
     let reply = Delivery::new(&core.settings, view, None, 0, 0).map_err(|error| error.to_string());
     // A decoding error goes both to the waiting caller and to the broker.
     let decode_result = reply.as_ref().map(drop).map_err(String::clone);

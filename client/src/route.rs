@@ -1,6 +1,6 @@
 //! Routes: the brokers and queues of a topic, for sending and for consuming.
 //!
-//! A broker name stands for a master and its slaves. Within a name, broker id 0 is the master.
+//! A broker name stands for a whole broker set, in which broker id 0 is the master.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,7 +25,6 @@ pub struct Route {
 }
 
 impl Route {
-    /// Creates the lists of queues for `topic`.
     pub(crate) fn new(topic: &str, mut data: TopicRouteData) -> Self {
         data.queue_datas
             .sort_by(|a, b| a.broker_name.cmp(&b.broker_name));
@@ -103,7 +102,6 @@ impl Route {
     }
 }
 
-/// The master's address, or any other.
 pub(crate) fn any_address(addrs: &BTreeMap<i64, String>) -> Option<&str> {
     let master = addrs.get(&0);
     master
@@ -111,8 +109,8 @@ pub(crate) fn any_address(addrs: &BTreeMap<i64, String>) -> Option<&str> {
         .map(String::as_str)
 }
 
-/// Chooses the broker to read from, and returns `(address, is_slave)`. Prefers broker `id`. If that is a missing slave,
-/// tries `id + 1`. The last resort is the broker with the lowest id.
+/// Returns `(address, is_slave)`. Prefers broker `id`. If that is a missing slave, tries `id + 1`. The last resort is
+/// the broker with the lowest id.
 pub(crate) fn address_to_read(addrs: &BTreeMap<i64, String>, id: i64) -> Option<(&str, bool)> {
     let found = addrs
         .get_key_value(&id)

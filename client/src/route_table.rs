@@ -12,16 +12,13 @@ use tokio::time::Instant;
 use crate::error::Error;
 use crate::route::Route;
 
-/// A master that has left a route is *lost*, and the client polls for its return. After this time it is no longer
-/// expected back, and only the periodic refresh finds it again.
+/// After this time a lost master is no longer polled for, and only the periodic refresh finds it again.
 const LOST_MASTER_EXPIRY: Duration = Duration::from_secs(24 * 3600);
 
-/// All routes in use.
 #[derive(Debug, Default)]
 pub(crate) struct RouteTable {
     pub(crate) topics: DashMap<Arc<str>, CachedRoute>,
-    /// By topic: held while its route is fetched. Other tasks that need the route wait for the lock, and then reuse the
-    /// fetched route or the failure.
+    /// By topic: held while its route is fetched.
     pub(crate) fetch_locks: DashMap<Arc<str>, Arc<tokio::sync::Mutex<()>>>,
     /// By topic: the last fetch, if no name server answered it.
     pub(crate) failed_fetches: DashMap<Arc<str>, FailedFetch>,
@@ -29,23 +26,19 @@ pub(crate) struct RouteTable {
     lost: DashMap<Arc<str>, BTreeMap<String, Instant>>,
     /// By topic: when an error last caused a refresh.
     last_error_refresh: DashMap<Arc<str>, Option<Instant>>,
-    /// The addresses of all brokers in the routes, by name and id. Id 0 is the master.
+    /// The addresses of all brokers in the routes, by name and id.
     brokers: RwLock<HashMap<String, BTreeMap<i64, String>>>,
     /// Incremented with each route change, so that callers can tell when data derived from routes is stale.
     version: AtomicU64,
 }
 
-/// The last fetched route of a topic.
 #[derive(Debug, Clone)]
 pub(crate) struct CachedRoute {
     pub(crate) route: Arc<Route>,
-    /// Whether the route was derived from the template for automatically created topics, because the topic does not
-    /// exist yet.
     pub(crate) provisional: bool,
     pub(crate) fetched_at: Instant,
 }
 
-/// A fetch of a route that no name server answered.
 #[derive(Debug)]
 pub(crate) struct FailedFetch {
     pub(crate) ended: Instant,
@@ -82,12 +75,11 @@ impl RouteTable {
         self.version.fetch_add(1, Ordering::Release);
     }
 
-    /// How often routes have changed so far.
     pub(crate) fn changes(&self) -> u64 {
         self.version.load(Ordering::Acquire)
     }
 
-    /// Stores a route. Returns whether it differs from the old one.
+    /// Returns whether the route differs from the old one.
     pub(crate) fn put(&self, topic: &str, route: Arc<Route>, provisional: bool) -> bool {
         let cached = CachedRoute {
             route: route.clone(),
@@ -107,8 +99,6 @@ impl RouteTable {
         changed
     }
 
-    /// Adds all masters of the previous route to the lost ones, and then removes those that are in the current route or
-    /// have been gone too long.
     fn record_lost_masters(&self, topic: &str, before: &Route, current: &Route) {
         let mut lost = self.lost.entry(topic.into()).or_default();
         let brokers = before.data.broker_datas.iter();
@@ -119,12 +109,10 @@ impl RouteTable {
         });
     }
 
-    /// The brokers whose masters were in the topic's route, and are expected back.
     pub(crate) fn lost_masters(&self, topic: &str) -> Vec<String> {
         self.masters_lost_within(topic, LOST_MASTER_EXPIRY)
     }
 
-    /// The brokers whose masters have left the topic's route `within` this time.
     pub(crate) fn masters_lost_within(&self, topic: &str, within: Duration) -> Vec<String> {
         let Some(lost) = self.lost.get(topic) else {
             return Vec::new();
@@ -133,7 +121,7 @@ impl RouteTable {
         expected.map(|(broker, _)| broker.clone()).collect()
     }
 
-    /// Rate-limits the refreshes caused by errors: returns true at most once in `interval` for a topic.
+    /// Returns true at most once in `interval` for a topic.
     pub(crate) fn allow_error_refresh(&self, topic: &str, interval: Duration) -> bool {
         let mut last = self.last_error_refresh.entry(topic.into()).or_default();
         let due = last.is_none_or(|last| last.elapsed() >= interval);

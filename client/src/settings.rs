@@ -8,12 +8,11 @@ use minimq_protocol::name;
 
 use crate::features::Features;
 
-/// Settings that producers, consumers and administration of a client share.
 #[derive(Debug, Clone)]
 pub(crate) struct Settings {
-    /// The prefix that is added to topic and group names. Empty for none.
+    /// Empty for none.
     pub(crate) namespace: String,
-    /// The instance name, a part of the client id, if the application has chosen one.
+    /// The part of the client id that the application can choose.
     pub(crate) instance: Option<String>,
     pub(crate) request_timeout: Duration,
     pub(crate) route_refresh_interval: Duration,
@@ -21,7 +20,6 @@ pub(crate) struct Settings {
     /// The URL that returns the list of name servers. It is polled every `endpoint_period`.
     pub(crate) endpoint: Option<String>,
     pub(crate) endpoint_period: Duration,
-    /// The folder for the offset files of broadcast consumers.
     pub(crate) offset_dir: PathBuf,
     /// Maximum size in bytes of a body after decompression.
     pub(crate) max_plain_body: usize,
@@ -48,12 +46,10 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// Adds the client's namespace to a name.
     pub(crate) fn add_namespace(&self, name: &str) -> String {
         name::with_namespace(name, &self.namespace).into_owned()
     }
 
-    /// Removes the client's namespace from a name.
     pub(crate) fn strip_namespace<'a>(&self, name: &'a str) -> Cow<'a, str> {
         name::without_namespace(name, &self.namespace)
     }

@@ -12,7 +12,7 @@ pub(crate) struct Shutdown {
 }
 
 impl Shutdown {
-    /// Starts the shutdown. Only the first caller gets a guard, which it must drop when the work is done.
+    /// Only the first caller gets a guard, which it must drop when the work is done.
     pub(crate) fn begin(&self) -> Option<DropGuard> {
         let is_first = !self.has_started.swap(true, Ordering::AcqRel);
         is_first.then(|| self.ended.clone().drop_guard())

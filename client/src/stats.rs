@@ -48,7 +48,6 @@ pub struct ConsumerFigures {
     pub longest_handler: Duration,
 }
 
-/// Counts the sends of a producer.
 #[derive(Debug, Default)]
 pub(crate) struct SendCounters {
     sent: AtomicU64,
@@ -65,7 +64,6 @@ impl SendCounters {
         }
     }
 
-    /// Wraps `send` so that its `messages` are counted as in flight, and then as sent or failed.
     pub(crate) fn track_unpin<F>(&self, messages: usize, send: F) -> TrackedSend<'_, F> {
         TrackedSend {
             counters: self,
@@ -75,7 +73,6 @@ impl SendCounters {
         }
     }
 
-    /// As `track_unpin`, for a future that is not `Unpin`.
     pub(crate) async fn track<T>(
         &self,
         messages: usize,
@@ -125,7 +122,6 @@ impl<F> Drop for TrackedSend<'_, F> {
     }
 }
 
-/// Counts the work of a consumer.
 #[derive(Debug, Default)]
 pub(crate) struct ConsumerCounters {
     pub(crate) received: AtomicU64,

@@ -124,7 +124,7 @@ fn producer_span_context(message: &Delivery) -> Option<SpanContext> {
     )
 }
 
-/// Parses `traceparent` and `tracestate`. `None` if `traceparent` is malformed; the handler then begins a new trace.
+/// `None` if `traceparent` is malformed; the handler then begins a new trace.
 fn parse(parent: &str, state: &str) -> Option<SpanContext> {
     let mut parts = parent.trim().split('-');
     let mut next_hex_part = |len| {

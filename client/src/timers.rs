@@ -1,5 +1,5 @@
-//! Support for timed messages, which are scheduled for later delivery: recalling (cancelling) them, and checking that a
-//! broker supports timers. A broker without timers would deliver such a message at once.
+//! Recalls timed messages, and checks that a broker supports them. A broker without timers would deliver such a message
+//! at once.
 
 use std::time::Duration;
 
@@ -14,10 +14,9 @@ use crate::effects::SideEffects;
 use crate::error::{Error, Result};
 use crate::producer::is_master_change;
 
-/// Pause before a recall is retried.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
-/// Formats a duration as milliseconds for a message property. Rounds up, so that no message is delivered early.
+/// Rounds up, so that no message is delivered early.
 pub(crate) fn ms_text(time: Duration) -> String {
     time.as_nanos().div_ceil(1_000_000).to_string()
 }
@@ -60,8 +59,7 @@ impl Core {
         Ok(())
     }
 
-    /// Recalls a timed message, and returns its id. Recalls are idempotent, so this retries across a change of master
-    /// until the timeout.
+    /// Returns the message's id. Recalls are idempotent, so this retries across a change of master until the timeout.
     pub(crate) async fn recall(
         &self,
         group: Option<&str>,
@@ -75,8 +73,6 @@ impl Core {
             },
         ) = recall_request(group, handle)?;
         let deadline = Instant::now() + timeout;
-        // Tracks whether any attempt may have reached the broker. If so, the final error must not report
-        // `Error::never_sent`, even if the last attempt was not sent.
         let mut effects = SideEffects::None;
         loop {
             let attempt = async {
@@ -104,7 +100,6 @@ impl Core {
     }
 }
 
-/// Builds a `RECALL_MESSAGE` request. Also returns the parsed handle.
 pub(crate) fn recall_request(
     producer_group: Option<&str>,
     recall_handle: &str,

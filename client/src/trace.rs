@@ -22,7 +22,6 @@ use crate::hooks::{
 use crate::message::Message;
 use crate::producer::{Producer, ProducerBuilder, TransactionState};
 
-/// Limit of the records that wait to be sent.
 const QUEUE_CAPACITY: usize = 1024;
 /// Records are sent when their text reaches this size, or when the first has waited for `LINGER`.
 const FLUSH_BYTES: usize = 118_000;
@@ -31,19 +30,16 @@ const MAX_KEYS_BYTES: usize = 24_000;
 const LINGER: Duration = Duration::from_millis(500);
 const MAX_MESSAGE_BYTES: usize = 128_000;
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a shutdown waits until the last records are sent.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 pub(crate) const FIELD_SEPARATOR: char = '\u{1}';
 pub(crate) const RECORD_SEPARATOR: char = '\u{2}';
 
-/// What is traced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum TraceKind {
     Produce,
     Consume,
 }
 
-/// Creates records of sends and consumption.
 #[derive(Debug)]
 pub(crate) struct Tracer {
     topic: String,
@@ -98,7 +94,6 @@ impl Tracer {
         }))
     }
 
-    /// Waits up to `FLUSH_TIMEOUT` until the queued records are sent.
     pub(crate) async fn flush(&self) {
         let flushed = async {
             let (done, sent) = oneshot::channel();
@@ -124,13 +119,11 @@ impl Tracer {
     }
 }
 
-/// Appends a record to `text`: the fields with separators between them, and a record separator.
 pub(crate) fn write_record(text: &mut String, fields: &[&dyn std::fmt::Display]) {
     for (index, field) in fields.iter().enumerate() {
         if index > 0 {
             text.push(FIELD_SEPARATOR);
         }
-        // Writing to a string does not fail.
         let _ = write!(text, "{field}");
     }
     text.push(RECORD_SEPARATOR);
@@ -140,7 +133,7 @@ fn or_null(text: Option<&str>) -> &str {
     text.unwrap_or("null")
 }
 
-/// The index keys under which a trace can be found: the traced messages' ids and keys.
+/// The keys under which a trace can be found.
 fn keys_of(ids: &str, properties: Properties<'_>) -> Vec<String> {
     let keys = properties.get(property::KEYS).unwrap_or_default();
     let all = ids.split(',').chain(keys.split(' '));
@@ -163,7 +156,6 @@ impl SendHook for Tracer {
         let topic = self.strip_namespace(&sending.queue.topic);
         // As in RocketMQ's clients, failed sends are not traced.
         let Ok(receipt) = sent.result else { return };
-        // Skip if the broker has turned tracing off, or if the message is itself a trace.
         if !sent.traced || topic == self.topic {
             return;
         }
@@ -303,14 +295,13 @@ impl ConsumeHook for Tracer {
     }
 }
 
-/// Collects records and sends them, until all tracers are dropped.
+/// Ends when all tracers are dropped.
 async fn send_records(producer: Producer, topic: String, mut items: mpsc::Receiver<Item>) {
     while let Some(first) = items.recv().await {
         let (mut text, mut keys, mut flush_waiter) = (String::new(), BTreeSet::new(), None);
         let mut keys_length = 0;
         let deadline = Instant::now() + LINGER;
         let mut next = Some(first);
-        // Collect records until a flush request, a size limit or the deadline.
         while let Some(item) = next {
             match item {
                 Item::Records {

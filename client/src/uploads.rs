@@ -1,5 +1,5 @@
-//! Uploads consumers' WebAssembly filters to the filter servers, which run them beside the brokers. A filter server
-//! stores nothing on disk, so uploads happen on three occasions:
+//! Uploads consumers' WebAssembly filters to the filter servers. A filter server stores nothing on disk, so uploads
+//! happen on three occasions:
 //!
 //! - `upload_to_all`: a consumer subscribes with a filter.
 //! - `start_uploads`: with each heartbeat, for all filters in use.
@@ -22,9 +22,9 @@ const UPLOAD_TIMEOUT: Duration = Duration::from_secs(5);
 const UPLOAD_AGAIN: &str = "upload again";
 
 impl Core {
-    /// Uploads the filter to every filter server of the topic. After the first answer, waits only briefly for the
-    /// others. Failures are logged, and the next heartbeat tries again. Returns an error if all filter servers of a
-    /// broker refuse the filter, because then no message of that broker could be pulled.
+    /// After the first answer, waits only briefly for the others. Failures are logged, and the next heartbeat tries
+    /// again. Returns an error if all filter servers of a broker refuse the filter, because then no message of that
+    /// broker could be pulled.
     pub(crate) async fn upload_to_all(&self, upload: &FilterUpload) -> Result<()> {
         let Some(route) = self.routes.get(&upload.topic) else {
             return Ok(());
@@ -37,7 +37,6 @@ impl Core {
                 .or_insert_with(|| self.start_upload(upload, addr));
         }
         fan_out::wait(requests.values().cloned().collect(), UPLOAD_TIMEOUT).await;
-        // A server's permanent refusal, if it has answered with one by now.
         let refusal_of = |addr| {
             requests
                 .get(addr)?
@@ -46,7 +45,6 @@ impl Core {
                 .err()
                 .filter(is_permanent_refusal)
         };
-        // Find a broker whose filter servers have all refused.
         let refusal = servers_by_broker
             .values()
             .filter(|servers| servers.iter().all(|addr| refusal_of(addr).is_some()))
@@ -54,7 +52,6 @@ impl Core {
         refusal.map_or(Ok(()), Err)
     }
 
-    /// Uploads the filter to one filter server.
     pub(crate) async fn upload_to(&self, upload: &FilterUpload, addr: &str) -> Result<()> {
         self.call(addr, upload.request(), UPLOAD_TIMEOUT)
             .await
@@ -118,8 +115,8 @@ impl Core {
     }
 }
 
-/// Whether a filter server refuses the filter itself, or the account. Returns false if the server is busy, cannot be
-/// reached, or is still compiling.
+/// Whether a filter server refuses the filter itself, or the account. False if the server is busy, cannot be reached,
+/// or is still compiling.
 fn is_permanent_refusal(error: &Error) -> bool {
     error.is_access_failure()
         || matches!(error, Error::Refused { code: response::SYSTEM_ERROR, remark, .. } if !remark.contains(UPLOAD_AGAIN))

@@ -1,5 +1,4 @@
-//! Admin requests for the accounts and IP allowlists in a broker's ACL files (ACL 1.0). Numbers in parentheses are
-//! request codes.
+//! Admin requests for the accounts and IP allowlists in a broker's ACL files (ACL 1.0).
 
 use minimq_protocol::Command;
 use minimq_protocol::body::{AclConfig, AclFileVersions, DataVersion, PlainAccessConfig};

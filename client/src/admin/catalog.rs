@@ -1,5 +1,4 @@
-//! Gives admin tools access to a cluster's catalog: the cluster-wide configuration, such as topics and groups, that the
-//! name servers store.
+//! Gives admin tools access to a cluster's catalog.
 
 use std::sync::Arc;
 

@@ -1,6 +1,4 @@
-//! Admin requests about clusters and brokers: listings, runtime information, master election, write permissions and
-//! clean-up. A broker set is a master and its slaves, which share one broker name. Numbers in parentheses are request
-//! codes.
+//! Admin requests about clusters and brokers.
 
 use std::collections::BTreeMap;
 
@@ -40,8 +38,8 @@ impl Admin {
     pub async fn cluster_info_at(&self, name_server: &str) -> Result<ClusterInfo> {
         let request = with_lookup_fields(Command::request(request::GET_BROKER_CLUSTER_INFO));
         let answer = self.call(name_server, request).await?;
-        // An answer also tells the client how to reach brokers (through a gateway) and how to recognise them. Remember
-        // that only if it comes from one of the client's configured name servers.
+        // An answer also says whether there is a gateway, and has the brokers' fingerprints. Remember these only if it
+        // comes from one of the client's configured name servers.
         if self.core.name_servers.list().contains(&name_server.into()) {
             self.core.name_servers.record_answer(&answer);
         }
@@ -83,9 +81,8 @@ impl Admin {
         let request = Command::request(request::CONTROLLER_GET_METADATA_INFO);
         let answer = self.call(name_server, request).await?;
         let metadata: GetMetaDataResponse<'_> = header_of(name_server, &answer)?;
-        // If the leader itself has answered, and not through a proxy's gateway, return the address that was dialled,
-        // which is known to work. Behind a port mapping, the address that the leader advertises may lead to another
-        // cluster.
+        // If the leader itself has answered, and not through a gateway, return the address that was dialled, which is
+        // known to work. Behind a port mapping, the address that the leader advertises may lead to another cluster.
         if metadata.is_leader && !answer.ext.contains(GATEWAY_FIELD) {
             return Ok(Some(name_server.to_owned()));
         }

@@ -1,5 +1,4 @@
-//! Admin requests that list the producers and consumers connected to a broker, and fetch the state of a running
-//! consumer. Numbers in parentheses are request codes.
+//! Admin requests about the producers and consumers that are connected to a broker.
 
 use std::sync::Arc;
 

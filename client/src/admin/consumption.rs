@@ -1,9 +1,6 @@
-//! Admin requests for the progress of consumer groups, broker statistics, and whether a group has consumed a given
-//! message. An *attached* filter is one that an operator has set for a group and topic at the brokers. Numbers in
-//! parentheses are request codes.
+//! Admin requests for the progress of consumer groups, and for broker statistics.
 //!
-//! To *track* a message is to find out whether a group has consumed it. In *receive mode* (RocketMQ's POP), a group
-//! acknowledges messages individually instead of committing an offset.
+//! To *track* a message is to find out whether a group has consumed it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,8 +22,8 @@ use super::{Admin, Expression, PullRequest};
 use crate::Delivery;
 use crate::error::{Error, Result};
 
-/// The result of looking up the broker set (a master and its slaves) that stores a message. It is passed on as a
-/// `Result`, because some states can be determined even if the lookup has failed.
+/// The broker set that stores a message. It is passed on as a `Result`, because some states can be determined even if
+/// the lookup has failed.
 pub(super) type BrokerSetLookup = Result<Option<BrokerData>>;
 
 /// Whether a group has consumed a message.
@@ -162,7 +159,6 @@ impl Admin {
         self.track_with_attached_filter(message, &set, group).await
     }
 
-    /// Tracks the message for one group, and corrects the result by running the group's attached filter on it.
     async fn track_with_attached_filter(
         &self,
         message: &Delivery,
@@ -197,9 +193,8 @@ impl Admin {
         }
     }
 
-    /// Finds the broker set that stores the message. Tries the broker name of the message's queue first. Failing that,
-    /// takes the only set if there is just one, and otherwise matches the broker address encoded in the message's
-    /// offset id.
+    /// Tries the broker name of the message's queue first. Failing that, takes the only set if there is just one, and
+    /// otherwise matches the broker address encoded in the message's offset id.
     async fn broker_set_of(&self, message: &Delivery) -> BrokerSetLookup {
         let mut sets = self.cluster_info().await?.broker_addr_table;
         if let Some(named) = sets.remove(&message.queue().broker_name) {
@@ -214,7 +209,7 @@ impl Admin {
             .find(|set| set.broker_addrs.values().any(|member| *member == addr)))
     }
 
-    /// Derives the state from the group's offsets and subscription. The text explains an `Unknown` state.
+    /// The returned text explains an `Unknown` state.
     async fn track_by_offsets(
         &self,
         message: &Delivery,
@@ -234,7 +229,6 @@ impl Admin {
         {
             return Ok((TrackState::Pull, None));
         }
-        // Find the group's progress in the message's queue.
         let record = message.record();
         let stats = self.consume_stats(group, Some(record.topic())).await?;
         let set = set.clone()?;
@@ -272,7 +266,6 @@ impl Admin {
         if in_flight_range.start <= message_offset {
             return Ok((TrackState::NotConsumedYet, None));
         }
-        // The group has passed the message. Check whether its subscription matches it.
         let matches_filter = match connections.subscription_table.get(record.topic()) {
             None => true,
             Some(subscription) if subscription.class_filter_mode => {

@@ -1,5 +1,4 @@
-//! Admin requests for deployed filters (request codes 31030 to 31035). *Deploying* stores a WebAssembly module at the
-//! brokers under a name and version; *attaching* applies it to one group's consumption of a topic.
+//! Admin requests for deployed filters (request codes 31030 to 31035).
 //!
 //! Each master stores the filters for itself and its slaves, so a change goes to all masters. That includes masters
 //! without the topic, which may later get the topic or a retried message of it.
@@ -105,10 +104,8 @@ impl ClusterFilters {
         }
     }
 
-    /// Combines the per-broker outcomes of a change. Fails if no broker has applied it.
+    /// Fails if no broker has applied the change.
     fn summarize_change(&self, version: i32, outcomes: Vec<Result<()>>) -> Result<FilterChange> {
-        // A "never sent" error tells the caller that nothing has changed. `effects` records whether any broker may have
-        // received its request, so that the one error returned below does not promise that wrongly.
         let effects = SideEffects::from_results(&outcomes);
         let (mut done, mut missed) = (Vec::new(), Vec::new());
         for (broker, outcome) in self.brokers.iter().zip(outcomes) {
@@ -143,12 +140,10 @@ pub struct FilterChange {
     pub missed: Vec<(String, Error)>,
 }
 
-/// Builds a request with the given code about one version of a filter.
 fn version_request(code: i32, name: &str, version: i32) -> Command {
     Command::request_with(code, &FilterVersionRequest { name, version })
 }
 
-/// Builds the request that reads the attachment of one group and topic.
 pub(super) fn attachment_request(group: &str, topic: &str) -> Command {
     Command::request(request::GET_DEPLOYED_FILTERS)
         .with_ext("consumerGroup", group)
@@ -179,7 +174,6 @@ impl Admin {
         let sets = self.cluster_info().await?.broker_addr_table;
         let requests = sets.values().map(|set| async {
             let broker_name = set.broker_name.clone();
-            // Broker id 0 is the master.
             let Some(addr) = set.broker_addrs.get(&0).cloned() else {
                 return Err(Error::NoMaster { broker_name });
             };
@@ -262,16 +256,14 @@ impl Admin {
         Ok(self.call_long(&broker.addr, request).await?.body)
     }
 
-    /// Stores a module as the next version of a filter. If a broker has a filter server (the process that runs
-    /// filters), this waits up to ten minutes for it to compile the module. A broker whose filter storage is full
-    /// deletes old versions that are not in use.
+    /// Stores a module as the next version of a filter. If a broker has a filter server, this waits up to ten minutes
+    /// for it to compile the module. A broker whose filter storage is full deletes old versions that are not in use.
     pub async fn deploy_filter(
         &self,
         name: &str,
         module: impl Into<Bytes>,
     ) -> Result<FilterChange> {
         let cluster_filters = self.deployed_filters().await?;
-        // Version 0 selects the newest version.
         let version = cluster_filters
             .find(name, 0)
             .map_or(1, |(newest, _)| newest.version.saturating_add(1));
@@ -300,7 +292,6 @@ impl Admin {
             attachment.hash.clone_from(&found.hash);
         }
         let attach = Command::request(request::ATTACH_FILTER).with_body(attachment.to_wire());
-        // Brokers that lack the version get a deploy request with the module before the attach request.
         let lacks = |broker: &BrokerFilters| broker.version(&found.name, found.version).is_none();
         let mut deploy = version_request(request::DEPLOY_FILTER, &found.name, found.version);
         if cluster_filters.brokers.iter().any(lacks) {
@@ -314,7 +305,6 @@ impl Admin {
             .await
     }
 
-    /// Attaches a filter expression, which needs no deployed module and has no version.
     async fn attach_expression(&self, attachment: &FilterAttachment) -> Result<FilterChange> {
         let cluster_filters = self.deployed_filters().await?;
         let attach = Command::request(request::ATTACH_FILTER).with_body(attachment.to_wire());

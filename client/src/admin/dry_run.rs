@@ -24,7 +24,6 @@ pub struct PlannedRequest {
     pub body: String,
 }
 
-/// The requests that a dry run has recorded.
 #[derive(Debug, Default)]
 pub(super) struct DryRunLog {
     requests: Mutex<Vec<PlannedRequest>>,
@@ -46,12 +45,10 @@ impl Admin {
             .unwrap_or_default()
     }
 
-    /// In a dry run, records a mutating request and returns a fake success answer. `None` means that the request must
-    /// be sent.
+    /// Returns a fake success answer for a request that it records. `None` means that the request must be sent.
     pub(super) fn record_if_dry_run(&self, addr: &str, request: &Command) -> Option<Command> {
         let log = self.dry_run_log.as_ref()?;
         if !Trait::Changes.applies_to(request.code) {
-            // The protocol's table of request codes does not mark this request as mutating.
             return None;
         }
         let mut requests = log.requests.lock();
@@ -68,8 +65,8 @@ impl Admin {
                     .to_owned(),
             });
         }
-        // Build the fake answer; code 0 means success. Some `Admin` methods parse these header fields from their
-        // answers, so give the fields neutral values.
+        // Code 0 means success. Some `Admin` methods parse these header fields from their answers, so they get neutral
+        // values.
         Some(
             Command::request(0)
                 .with_ext("wipeTopicCount", "0")

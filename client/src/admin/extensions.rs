@@ -1,5 +1,4 @@
-//! Admin requests that mini-MQ adds to RocketMQ's protocol: master election, backup reads, and diagnostics (corrupt
-//! records, mismatched subscriptions, long polls, queue locks and filter statistics).
+//! Admin requests that mini-MQ adds to RocketMQ's protocol: master election, backup reads and diagnostics.
 
 use minimq_protocol::Command;
 use minimq_protocol::body::{
@@ -48,7 +47,7 @@ impl Admin {
         self.core.call(addr, request, self.timeout * 6).await
     }
 
-    /// Lists the corrupt parts of a broker's commit log, which are never returned to consumers.
+    /// Lists the damaged parts of a broker's commit log, which are never returned to consumers.
     pub async fn damaged_records(&self, addr: &str) -> Result<DamagedRecordList> {
         let request = Command::request(request::GET_DAMAGED_RECORDS);
         self.fetch_with_long_timeout(addr, request, DamagedRecordList::from_json)
@@ -76,7 +75,7 @@ impl Admin {
             .await
     }
 
-    /// Returns the statistics of a filter server (which runs message filters for a broker) and of its filters.
+    /// Returns the statistics of a filter server and of its filters.
     pub async fn filter_stats(&self, addr: &str) -> Result<FilterServerStats> {
         let request = Command::request(request::GET_FILTER_STATS);
         self.fetch(addr, request, FilterServerStats::from_json)

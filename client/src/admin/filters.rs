@@ -1,5 +1,4 @@
-//! Admin requests for filter servers, which run consumers' WebAssembly filters beside the brokers: listing their
-//! addresses, and uploading a filter without starting a consumer.
+//! Admin requests for filter servers.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
 //! Admin requests that create, read and delete consumer groups at brokers. A "full" group includes the settings added
-//! by RocketMQ 5. Numbers in parentheses are request codes.
+//! by RocketMQ 5.
 
 use minimq_protocol::Command;
 use minimq_protocol::body::{
@@ -46,8 +46,6 @@ impl Admin {
             _ => return Ok(()),
         };
         let stored = self.full_group(addr, &group.group_name).await;
-        // The group is already written. Mark a failure of the read-back accordingly, so that the caller does not
-        // conclude that nothing has changed.
         match stored.map_err(|error| SideEffects::Possible.wrap_error(error))? {
             Some(stored) if stored.extras != GroupExtras::default() => Ok(()),
             _ => Err(unsupported_setting(addr, setting)),
@@ -79,8 +77,6 @@ impl Admin {
         group: &SubscriptionGroupConfig,
     ) -> Result<Vec<String>> {
         let mut done = Vec::new();
-        // Once one master has the change, `track` marks later errors, so that the caller does not conclude that nothing
-        // has changed.
         let mut effects = SideEffects::None;
         for (_, addr) in self.masters_to_change(cluster).await? {
             effects.track(self.create_group(&addr, group).await)?;

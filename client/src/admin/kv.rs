@@ -1,5 +1,4 @@
-//! Admin requests for the name servers' key-value store. It also holds each topic's *order configuration*: a fixed list
-//! of brokers and queue counts for ordered sends. Numbers in parentheses are request codes.
+//! Admin requests for the name servers' key-value store, which also holds the order configurations.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +14,6 @@ use super::Admin;
 use crate::core::{header_of, none_if_refused};
 use crate::error::Result;
 
-/// Namespace of order configurations.
 const ORDER_NAMESPACE: &str = "ORDER_TOPIC_CONFIG";
 
 impl Admin {
@@ -66,7 +64,7 @@ impl Admin {
         Ok(found.map(|found| found.table).unwrap_or_default())
     }
 
-    /// A topic's order configuration, `broker:queues;…`.
+    /// A topic's order configuration: a fixed list of brokers and queue counts for ordered sends, as `broker:queues;…`.
     pub async fn order_config(&self, topic: &str) -> Result<Option<String>> {
         self.get_kv(ORDER_NAMESPACE, topic).await
     }
@@ -93,7 +91,7 @@ impl Admin {
     }
 }
 
-/// Merges two order configurations. For a broker that is in both, the entry in `new` wins.
+/// For a broker that is in both configurations, the entry in `new` wins.
 fn merge_order(old: &str, new: &str) -> String {
     let items = old.split(';').chain(new.split(';'));
     let brokers: BTreeMap<&str, &str> = items

@@ -30,12 +30,11 @@ pub fn take_message(admin: &Admin, addr: &str, location: &mut Location) -> Resul
     let record = location
         .take_record()
         .ok_or_else(|| Error::bad_answer(addr, "a record is malformed"))?;
-    // The message was not pulled, so there is no queue, and no minimum or maximum queue offset.
     Delivery::new(&admin.core.settings, record, None, 0, 0)
         .map_err(|error| Error::bad_answer(addr, error))
 }
 
-/// What a group's attached filter (one that an operator has set at the brokers) does with one message.
+/// What a group's attached filter does with one message.
 #[derive(Debug)]
 pub struct FilterTrial {
     /// Whether the filter lets the message through. `None` if that is not certain.

@@ -1,6 +1,4 @@
-//! Admin requests that look up messages, pull them from a queue, or have them delivered again. A message has two ids:
-//! the *unique id* from its producer, and the *offset id*, which encodes its broker's address and commit-log offset.
-//! Numbers in parentheses are request codes.
+//! Admin requests that look up messages, pull them from a queue, or have them delivered again.
 
 use std::time::Duration;
 
@@ -116,7 +114,6 @@ impl Admin {
         let answer = self.call(addr, request).await?;
         let view =
             MessageView::parse(answer.body).map_err(|error| Error::bad_answer(addr, error))?;
-        // The message was not pulled, so its queue and that queue's offset range are unknown.
         Delivery::new(&self.core.settings, view, None, 0, 0)
             .map_err(|error| Error::bad_answer(addr, error))
     }
@@ -192,7 +189,6 @@ impl Admin {
         Ok(found)
     }
 
-    /// Runs `query_at` at all brokers of the topic, and sorts the results by store time.
     async fn query(&self, lookup: MessageLookup<'_>, is_unique_id: bool) -> Result<Vec<Delivery>> {
         let brokers = self.brokers_of(lookup.topic).await?;
         let requests = brokers
@@ -214,8 +210,8 @@ impl Admin {
         Ok(all)
     }
 
-    /// Decodes the records of an answer. Skips unreadable ones, but fails if this build lacks the Cargo feature for a
-    /// body's compression. `queue` and its offset range are known only for a pull; other callers pass `None` and zeros.
+    /// Skips unreadable records, but fails if this build lacks the Cargo feature for a body's compression. `queue` and
+    /// its offset range are known only for a pull.
     fn decode_deliveries(
         &self,
         answer: Command,
@@ -279,7 +275,6 @@ impl Admin {
             queue_id: queue.queue_id,
             queue_offset: pull.offset,
             max_msg_nums: pull.max,
-            // Only two flags apply: long polling if there is a hold time, and "the request carries its subscription".
             sys_flag: sys_flag::pull::build(false, hold_ms > 0, true, false, false),
             commit_offset: 0,
             suspend_timeout_millis: hold_ms,
@@ -420,7 +415,6 @@ impl Admin {
     }
 }
 
-/// The address and commit-log offset in an offset message id.
 fn parse_offset_id(id: &str) -> Result<OffsetId> {
     id.parse().map_err(|_| {
         Error::invalid(

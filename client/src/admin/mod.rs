@@ -1,9 +1,8 @@
-//! [`Admin`]: typed administrative requests to brokers and name servers (`MQClientAPIImpl` of RocketMQ 4.9.8). Each
-//! file has one family of requests.
+//! [`Admin`]: typed administrative requests to brokers and name servers (`MQClientAPIImpl` of RocketMQ 4.9.8).
 //!
 //! Methods with a parameter `addr` send the request to that broker or name server; the others choose the server
 //! themselves. Names of topics and groups are used unchanged, without the client's namespace. Only
-//! [`Admin::waiting_messages`] adds it.
+//! [`Admin::waiting_messages`] adds it. A number in parentheses, such as (106), is the request's code.
 
 mod access;
 pub(crate) mod catalog;
@@ -75,13 +74,13 @@ use crate::time_limits::FOREVER;
 /// | store a WebAssembly filter | [`deploy_filter`](Self::deploy_filter) |
 /// | filter a group's messages | [`attach_filter`](Self::attach_filter) |
 ///
-/// A parameter `cluster` is `DefaultCluster`, unless the brokers have another `brokerClusterName`. The other methods serve tools such
-/// as `mqadmin`. Most of them send one request to the server at `addr`, and name its code in brackets.
+/// A parameter `cluster` is `DefaultCluster`, unless the brokers have another `brokerClusterName`. The other methods
+/// serve tools such as `mqadmin`. Most of them send one request to the server at `addr`, and name its code in
+/// parentheses.
 ///
 /// Cheap to clone. Clones of a [dry run](Self::dry_run) share the recorded requests.
 #[derive(Clone)]
 pub struct Admin {
-    /// The client's shared connections, routes and settings.
     core: Arc<Core>,
     timeout: Duration,
     /// For requests that any name server can answer.
@@ -120,8 +119,8 @@ impl Admin {
         self
     }
 
-    /// The addresses of the name servers. A client may connect through a gateway (the proxy's port, which relays
-    /// requests). Once the gateway has answered, this returns the name servers behind it.
+    /// The addresses of the name servers. If the client connects through a gateway, these are the name servers behind
+    /// it, once it has answered.
     pub fn name_servers(&self) -> Vec<String> {
         let servers = &self.core.name_servers;
         servers
@@ -137,7 +136,7 @@ impl Admin {
         Ok(self.core.remoting.call(addr, request, self.timeout).await?)
     }
 
-    /// Sends a request, and fails unless the answer is a success. A dry run only records mutating requests.
+    /// Fails unless the answer is a success. A dry run only records mutating requests.
     async fn call(&self, addr: &str, request: Command) -> Result<Command> {
         if let Some(answer) = self.record_if_dry_run(addr, &request) {
             return Ok(answer);
@@ -153,12 +152,10 @@ impl Admin {
         self.core.call(addr, request, self.timeout * 3).await
     }
 
-    /// Sends a request and parses the body of the answer.
     async fn fetch<T>(&self, addr: &str, request: Command, read: ReadBody<T>) -> Result<T> {
         body_of(addr, &self.call(addr, request).await?, read)
     }
 
-    /// As [`fetch`](Self::fetch), with the timeout of [`call_long`](Self::call_long).
     async fn fetch_with_long_timeout<T>(
         &self,
         addr: &str,
@@ -181,7 +178,6 @@ impl Admin {
         Ok((addr.to_string(), expect_success(&addr, answer)?))
     }
 
-    /// Sends a request to one of the name servers and parses the body of the answer.
     async fn fetch_from_name_server<T>(&self, request: Command, read: ReadBody<T>) -> Result<T> {
         let (addr, answer) = self.call_name_server(request).await?;
         body_of(&addr, &answer, read)
@@ -192,7 +188,6 @@ impl Admin {
     async fn call_all_name_servers(&self, request: Command) -> Result<()> {
         let mut result = Err(Error::NoNameServer);
         let mut failed = false;
-        // Keeps the returned error from claiming "never sent" if another server got the request.
         let mut effects = SideEffects::None;
         for addr in self.name_servers() {
             let answer = self.call(&addr, request.clone()).await;
@@ -251,12 +246,11 @@ impl Admin {
     }
 }
 
-/// An answer's body as text.
 fn body_text(addr: &str, answer: &Command) -> Result<String> {
     String::from_utf8(answer.body.to_vec()).map_err(|error| Error::bad_answer(addr, error))
 }
 
-/// The masters (broker id 0) among some brokers: (broker name, address).
+/// The masters among some brokers, as (broker name, address).
 pub(crate) fn masters<'a>(
     brokers: impl IntoIterator<Item = &'a BrokerData>,
 ) -> Vec<(String, String)> {

@@ -1,6 +1,5 @@
-//! Implements `Client::create_topic`: creates a topic with default settings on each broker set (a master and its
-//! slaves), and never changes an existing topic. If the cluster has a catalog (cluster-wide configuration at the name
-//! servers), one request creates the topic everywhere; otherwise each master is asked.
+//! Implements `Client::create_topic`, which never changes an existing topic. If the cluster has a catalog, one request
+//! creates the topic everywhere; otherwise each master is asked.
 
 use std::time::Duration;
 
@@ -21,7 +20,6 @@ const QUEUES_PER_SET: i32 = 8;
 const ROUTE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Admin {
-    /// Creates the topic if it is missing, and waits until the name servers have its route.
     pub(crate) async fn create_topic_unless_exists(&self, topic: &str) -> Result<()> {
         name::check_topic(topic)?;
         if self.count_sets_in_route(topic).await? > 0 {
@@ -46,13 +44,10 @@ impl Admin {
             write_queue_nums: QUEUES_PER_SET,
             ..TopicConfig::new(topic)
         };
-        // Create the topic if no master has it, and determine how many sets to await in the route. If the topic already
-        // exists, it is unknown which sets have it, so await only one.
+        // If the topic already exists, it is unknown which sets have it, so await only one in the route.
         let expected_sets = if self.any_has_topic(&masters, topic).await? {
             1
         } else if clusters_with_catalog.is_empty() {
-            // `effects` records that a master has received the request, so that a later error does not tell the caller
-            // that nothing was sent.
             let mut effects = SideEffects::None;
             for (_, addr) in &masters {
                 effects.track(self.create_topic(addr, &config).await)?;
@@ -62,12 +57,10 @@ impl Admin {
             self.create_in_catalog(&masters, &config).await?
         };
         let routed = self.wait_for_route(topic, expected_sets.max(1)).await;
-        // The topic may have been created by now, so mark any error as having possible side effects.
         routed.map_err(|error| SideEffects::Possible.wrap_error(error))
     }
 
-    /// Asks the masters (pairs of broker name and address) whether the topic exists, because a name server that has
-    /// just started may not know it yet.
+    /// Asks the masters whether the topic exists, because a name server that has just started may not know it yet.
     async fn any_has_topic(&self, masters: &[(String, String)], topic: &str) -> Result<bool> {
         let request =
             Command::request_with(request::GET_TOPIC_CONFIG, &GetTopicConfigRequest { topic });
@@ -97,7 +90,6 @@ impl Admin {
             Err(error) if !error.is_access_failure() => return Err(error),
             _ => {}
         }
-        // List the sets in this master's copy of the catalog.
         let mut sets = self.catalog_standing(addr).await?.sets;
         sets.retain(|_, set| set.state == SetState::Active);
         let running = Vec::from_iter(masters.iter().filter(|(name, _)| sets.contains_key(name)));
@@ -114,8 +106,7 @@ impl Admin {
         Ok(route.map_or(0, |route| route.each_broker().count()))
     }
 
-    /// Waits until the topic's route lists `sets` broker sets. With an incomplete route, a keyed send would choose
-    /// another queue than later sends with that key.
+    /// With an incomplete route, a keyed send would choose another queue than later sends with that key.
     async fn wait_for_route(&self, topic: &str, sets: usize) -> Result<()> {
         let deadline = Instant::now() + self.timeout;
         while self.count_sets_in_route(topic).await? < sets {

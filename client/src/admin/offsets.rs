@@ -1,5 +1,4 @@
-//! Admin requests that read the offsets of queues, and read, reset or copy those of consumer groups. Numbers in
-//! parentheses are request codes.
+//! Admin requests that read the offsets of queues, and read, reset or copy those of consumer groups.
 
 use std::collections::BTreeMap;
 
@@ -112,7 +111,6 @@ impl Admin {
         forward: bool,
     ) -> Result<BTreeMap<MessageQueue, i64>> {
         let mut all = BTreeMap::new();
-        // Once a broker has got the change, `track` keeps later errors from claiming "never sent".
         let mut effects = SideEffects::None;
         for (_, addr) in self.brokers_of(topic).await? {
             let reset = self.reset_offsets_at(&addr, topic, group, timestamp, forward);
@@ -218,7 +216,6 @@ impl Admin {
     ) -> Result<QueueReset> {
         let broker_offset = self.max_offset(queue).await?;
         let consumer_offset = self.consumer_offset(group, queue).await?;
-        // A timestamp of -1 means the end of the queue.
         let timestamp_offset = match timestamp {
             -1 => broker_offset,
             _ => self.search_offset(queue, timestamp).await?,

@@ -27,8 +27,8 @@ impl Admin {
         let probes = servers
             .iter()
             .map(|addr| self.delete_topic_at_name_server(addr, PROBE_TOPIC, None));
-        // Return the first error that has a response code, which means that a name server refused. Ignore network
-        // errors: an unreachable name server must not block the change at the others.
+        // Only a refusal has a response code. Network errors are ignored, because an unreachable name server must not
+        // block the change at the others.
         let mut answers = join_all(probes).await.into_iter();
         answers
             .find(|answer| answer.as_ref().err().and_then(Error::code).is_some())

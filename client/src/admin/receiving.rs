@@ -1,5 +1,4 @@
-//! Admin requests for receive mode (RocketMQ's POP), in which consumers acknowledge single messages instead of owning
-//! queues. They read per-queue stats, and switch RocketMQ's Java consumers to that mode.
+//! Admin requests for groups in receive mode.
 
 use futures_util::future::join_all;
 use minimq_protocol::Command;

@@ -1,6 +1,4 @@
-//! Admin requests for recovering from failed consumption: replaying or discarding dead letters, and moving a group's
-//! offset in one queue. A dead letter is *open* until it is replayed or discarded. Only mini-MQ brokers support these
-//! requests. Numbers in parentheses are request codes.
+//! Admin requests for recovering from failed consumption. Only mini-MQ brokers support them.
 
 use std::ops::Range;
 
@@ -48,7 +46,6 @@ impl Admin {
         self.replay_or_discard(addr, group, offsets, false).await
     }
 
-    /// Replays the dead letters if `replay` is set, and discards them otherwise. Returns how many were still open.
     async fn replay_or_discard(
         &self,
         addr: &str,
@@ -90,7 +87,6 @@ impl Admin {
             .await
     }
 
-    /// Moves the group's offset. If `dead_letter` is set, the message at `from` becomes a dead letter.
     async fn move_in_queue(
         &self,
         group: &str,

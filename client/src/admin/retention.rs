@@ -1,5 +1,4 @@
-//! Admin requests that purge topics and manage a broker's archive, its long-term message storage in an object store or
-//! folder. Only mini-MQ brokers support them. Numbers in parentheses are request codes.
+//! Admin requests that purge topics and manage a broker's archive. Only mini-MQ brokers support them.
 
 use std::time::Duration;
 
@@ -38,7 +37,7 @@ impl Admin {
     }
 
     /// The state of a broker's archive, with details for `topic`, or for all topics that have their own retention time
-    /// (31071).
+    /// (31071). The archive is long-term message storage in an object store or folder.
     pub async fn archive_status(&self, addr: &str, topic: Option<&str>) -> Result<ArchiveStatus> {
         let mut fields = GetArchiveStatusRequest::default();
         fields.topic = topic;
@@ -117,8 +116,7 @@ impl Admin {
             .await
     }
 
-    /// Sends an archive request with a long timeout, and parses the answer. It sends even in a dry run, so a caller
-    /// that changes something must check for a dry run first.
+    /// Sends even in a dry run, so a caller that changes something must check for a dry run first.
     async fn fetch_archive<T>(
         &self,
         addr: &str,

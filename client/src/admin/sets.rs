@@ -1,5 +1,4 @@
-//! Admin requests for clusters with a catalog: the cluster-wide configuration that the name servers store and the
-//! brokers copy. A broker set is a master and its slaves. Numbers in parentheses are request codes.
+//! Admin requests for clusters with a catalog.
 
 use minimq_protocol::Command;
 use minimq_protocol::body::{ClusterInfo, TopicConfig};
@@ -83,7 +82,6 @@ impl Admin {
         // A tombstone in the catalog makes every set delete the topic.
         .with_ext(TOMBSTONE_FIELD, "true");
         let answer = self.call_long(addr, request).await?;
-        // The answer's header field `TROUBLE` describes the unfinished clean-up.
         Ok(answer.ext.get(TROUBLE).map(str::to_owned))
     }
 }

@@ -1,6 +1,6 @@
-//! Finds the broker that stores a message. The id that a broker assigns to a message (`OffsetId`) consists of its
-//! commit log offset and its *store host*: the IP address and port of the master that stored it. That address may be
-//! unusable: the master may be gone, or be registered under a host name or a mapped port.
+//! Finds the broker that stores a message. An offset id contains the *store host*: the IP address and port of the
+//! master that stored the message. That address may be unusable, because the master may be gone, or be registered under
+//! a host name or a mapped port.
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -17,8 +17,8 @@ pub async fn registered_broker_of(admin: &Admin, id: OffsetId) -> Option<String>
     if has_broker_at(&info, &store_host) {
         return Some(store_host);
     }
-    // Ask one broker of each broker set (a master and its slaves, which have the same log) for the message at the id's
-    // offset. Only the set that stores the message returns one with the same id.
+    // Only the set that stores the message has one with the same id at this offset. Its brokers have the same log, so
+    // any of them can answer.
     let mut answers = FuturesUnordered::new();
     for set in info.broker_addr_table.into_values() {
         answers.push(async move {

@@ -1,5 +1,4 @@
-//! Admin requests that list and recall (cancel) timed messages. A timed message is scheduled for later delivery, and
-//! is *waiting* until it is due.
+//! Admin requests that list and recall timed messages.
 
 use minimq_protocol::Command;
 use minimq_protocol::body::{WaitingMessage, WaitingMessageList};
@@ -11,8 +10,8 @@ use crate::error::Result;
 use crate::timers::recall_request;
 
 impl Admin {
-    /// Lists the first `max` waiting messages of a topic across all its masters, sorted by due time. With `key`, lists
-    /// only messages with that key or id.
+    /// Lists the first `max` timed messages of a topic that are not due yet, across all its masters and sorted by due
+    /// time. With `key`, lists only messages with that key or id.
     ///
     /// Unlike the other methods of `Admin`, it adds the client's namespace to a `topic` that lacks it.
     pub async fn waiting_messages(
@@ -40,8 +39,7 @@ impl Admin {
         key: Option<&str>,
         max: usize,
     ) -> Result<Vec<WaitingMessage>> {
-        // Page through the list until it ends or `max` is reached. The cursor is the timestamp and offset at which the
-        // previous page ended; (-1, -1) requests the first page.
+        // The cursor is the timestamp and offset at which the previous page ended; (-1, -1) requests the first page.
         let (mut messages, mut cursor) = (Vec::new(), Some((-1, -1)));
         while let Some((after_timestamp, after_offset)) = cursor.filter(|_| messages.len() < max) {
             let max_num = i32::try_from(max - messages.len()).unwrap_or(i32::MAX);

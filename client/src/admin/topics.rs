@@ -1,8 +1,5 @@
 //! Admin requests that create, delete and list topics, and read the offset ranges of their queues. A "full" topic
-//! includes the attributes added by RocketMQ 5. Numbers in parentheses are request codes.
-//!
-//! An error tells the caller whether the request was never sent, and so changed nothing. In an operation with several
-//! requests, `SideEffects` removes that claim once an earlier request may have taken effect.
+//! includes the attributes added by RocketMQ 5.
 
 use std::collections::BTreeSet;
 
@@ -64,7 +61,6 @@ impl Admin {
         if self.dry_run_log.is_some() {
             return Ok(Attributes::new());
         }
-        // Read the topic back, to verify that the added attributes were stored.
         let stored = self
             .full_topics(addr)
             .await
@@ -334,8 +330,7 @@ impl Admin {
         masters_in(&self.cluster_info().await?, cluster)
     }
 
-    /// The masters to which a cluster-wide change must be sent, as (broker name, address). Fails if there is none,
-    /// because the change would have no effect.
+    /// Fails if the cluster has no master, because the change would have no effect.
     pub(super) async fn masters_to_change(&self, cluster: &str) -> Result<Vec<(String, String)>> {
         let info = self.cluster_info().await?;
         if info.cluster_addr_table.is_empty() {

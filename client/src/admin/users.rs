@@ -1,9 +1,8 @@
 //! Admin requests for ACL 2.0, RocketMQ 5's access control. A *subject* (a user, written `User:NAME`) has *policies*,
-//! whose *entries* each allow or deny actions on one resource. `addr` is a broker's address, and numbers in parentheses
-//! are request codes.
+//! whose *entries* each allow or deny actions on one resource.
 //!
-//! A change made at any member of a mini-MQ broker set (a master and its slaves) reaches the whole set. With RocketMQ,
-//! and mini-MQ up to 0.1.3, it must be made at every master and slave.
+//! A change made at any member of a mini-MQ broker set reaches the whole set. With RocketMQ, and mini-MQ up to 0.1.3,
+//! it must be made at every master and slave.
 
 use minimq_protocol::Command;
 use minimq_protocol::body::{AccessVerdict, AclInfo, UserInfo};
@@ -165,7 +164,7 @@ impl Admin {
         self.fetch(addr, request, AccessVerdict::from_json).await
     }
 
-    /// Sends a request and parses the answer's body. Returns `None` for an empty body, which means "not found".
+    /// An empty body means "not found".
     async fn fetch_optional<T: FromValue>(
         &self,
         addr: &str,

@@ -1,5 +1,5 @@
-//! Determines whether the filter attached to a consumer group at the brokers keeps or drops a given message, for
-//! message tracking. Brokers do not store past filter results, so the broker is asked to run the filter again.
+//! Determines whether a group's attached filter keeps a given message. Brokers do not store past results, so the broker
+//! is asked to run the filter again.
 
 use minimq_protocol::body::FilterAttachment;
 use minimq_protocol::code::response;
@@ -15,7 +15,7 @@ use crate::Delivery;
 use crate::error::Result;
 
 pub(super) struct FilterVerdict {
-    /// Whether the filter lets the message through to the group. `None` if that cannot be determined.
+    /// `None` if the result is not certain.
     pub(super) is_delivered: Option<bool>,
     /// Whether the filter fails on the message, and its policy then blocks the queue.
     pub(super) blocks_queue: bool,
@@ -33,8 +33,7 @@ impl FilterVerdict {
 }
 
 impl Admin {
-    /// Runs the group's filter on a message. `set` is the result of looking up the broker set (a master and its slaves)
-    /// that stores the message. `None` if the group has no filter for the message.
+    /// `None` if the group has no filter for the message.
     pub(super) async fn filter_verdict(
         &self,
         message: &Delivery,
@@ -78,7 +77,6 @@ impl Admin {
             .map(Some)
     }
 
-    /// Asks the broker at `addr` for a trial run of the attached filter on the message.
     pub(super) async fn try_filter(
         &self,
         addr: &str,

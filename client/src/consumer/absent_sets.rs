@@ -1,6 +1,5 @@
-//! Reports a consumer health problem for each broker set (a master and its slaves) that has disappeared from a topic's
-//! route. The set's queues disappear with it, so no request fails, and nothing else would show that its messages are
-//! unreachable.
+//! Reports a problem for each broker set that has disappeared from a topic's route. The set's queues disappear with it,
+//! so no request fails, and nothing else would show that its messages are unreachable.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +14,6 @@ use crate::route::Route;
 
 enum Presence {
     InRoute,
-    /// The set has left the route. The consumer's health shows a problem until this guard is dropped.
     Absent(HealthIndicator),
 }
 
@@ -24,8 +22,8 @@ enum Presence {
 pub(super) struct TopicBrokerSets(Mutex<BTreeMap<String, Presence>>);
 
 impl TopicBrokerSets {
-    /// Remembers the sets in `route`, and reports a problem for each known set that is missing from it. Call this
-    /// before the consumer releases the queues of those sets, so that it does not briefly appear healthy.
+    /// Call this before the consumer releases the queues of the missing sets, so that it does not briefly appear
+    /// healthy.
     pub(super) fn record_route(&self, topic: &str, route: &Route, health: &Arc<Health>) {
         let sets_in_route =
             Vec::from_iter(route.data.broker_datas.iter().map(|set| &set.broker_name));

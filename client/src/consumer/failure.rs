@@ -1,20 +1,15 @@
-//! Converts the return value of an application's message handler into an outcome (done, retry or reject) for each
-//! message.
+//! Converts the return value of a handler into an outcome for each message.
 //!
-//! If the handler returns an error, `Delivery::explain` attaches its text to each message, as the reason for the retry
-//! or dead-lettering. If the error came from decoding a body with `Delivery::json`, no retry can help, so that message
-//! is rejected.
+//! The text of a returned error is attached to each message, as the reason for its retry or dead-lettering. If the
+//! error came from `Delivery::json`, no retry can help, so that message is rejected.
 
 use std::sync::Arc;
 
 use super::outcome::{CONVERTED, OrderedOutcome, Outcome, Outcomes};
 use crate::Delivery;
 
-/// Converts the handler's `output` into an outcome, and attaches the text of an error to the messages. Also returns the
-/// indexes of the messages whose decode error made the handler fail.
+/// Also returns the indexes of the messages whose decode error made the handler fail.
 fn convert_and_record_error<O>(messages: &[Delivery], output: impl Into<O>) -> (O, Vec<usize>) {
-    // Collect (index, is_returned, reason) for each message that failed to decode.
-    //
     // The handler may have handled the decode error, or returned it wrapped in any other type, so downcasting cannot
     // find it. Instead, the message and the error share one `Arc` with the reason. If a second reference still exists,
     // the error is alive and is assumed to be inside `output`. This must be checked before `output.into()` drops the
@@ -57,7 +52,6 @@ fn convert_and_record_error<O>(messages: &[Delivery], output: impl Into<O>) -> (
     (outcome, undecodable)
 }
 
-/// The outcomes of a concurrent handler. No retry can help a body that cannot be decoded, so it is rejected.
 pub(super) fn outcomes(messages: &[Delivery], output: impl Into<Outcomes>) -> Outcomes {
     let (outcomes, undecodable): (Outcomes, _) = convert_and_record_error(messages, output);
     if undecodable.is_empty() {
@@ -70,7 +64,6 @@ pub(super) fn outcomes(messages: &[Delivery], output: impl Into<Outcomes>) -> Ou
     Outcomes::Each((0..messages.len()).map(outcome).collect())
 }
 
-/// The outcome of an ordered handler. A message whose body cannot be decoded is rejected.
 pub(super) fn ordered_outcome(
     message: Delivery,
     output: impl Into<OrderedOutcome>,

@@ -1,5 +1,5 @@
 //! Background health checks for two cases in which a consumer group misses messages although no request fails: a broker
-//! set (a master and its slaves) has left a topic's route, or the members have different subscriptions.
+//! set has left a topic's route, or the members have different subscriptions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,8 +19,7 @@ use crate::rebalance::Allocation;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Periodically asks the name servers about the sets that have left a route, and clears the health problem of each that
-/// they do not consider down. `membership` is the consumer's shared state. Never returns.
+/// Clears the problem of each absent set that the name servers do not consider down. Never returns.
 pub(super) async fn watch_absent_sets(membership: Arc<Membership>) {
     let core = &membership.core;
     let admin = Admin::new(core.clone());
@@ -40,14 +39,13 @@ pub(super) async fn watch_absent_sets(membership: Arc<Membership>) {
     }
 }
 
-/// Periodically reports, as health problems, the topics to which the group's members subscribe differently. Not for
-/// broadcasting consumers. Never returns.
+/// Not for broadcasting consumers. Never returns.
 pub(super) async fn watch_subscriptions(membership: Arc<Membership>) {
     let mut problems = BTreeMap::new();
     loop {
         sleep(CHECK_INTERVAL).await;
-        // The map holds one health indicator per affected topic, and dropping an indicator clears its problem. So those
-        // that are not moved back into `problems` are cleared at the end of this round.
+        // The indicators that are not moved back into `problems` are dropped at the end of this round, which clears
+        // them.
         let mut previous_problems = std::mem::take(&mut problems);
         for topic in membership
             .topics()
@@ -100,7 +98,7 @@ async fn has_mixed_subscriptions(membership: &Membership, topic: &str) -> Option
         match answer.ext.get(MISMATCH_FIELD).and_then(Mismatch::from_name) {
             Some(Mismatch::Filters) => true,
             // Some member does not subscribe to this topic. Rebalancing still assigns it some of the topic's queues,
-            // which nobody then reads. That cannot happen in receive mode (RocketMQ's POP) or with a fixed allocation.
+            // which nobody then reads. That cannot happen in receive mode or with a fixed allocation.
             Some(Mismatch::Topics) => {
                 settings.receiving.is_none() && !matches!(settings.allocation, Allocation::Fixed(_))
             }

@@ -1,5 +1,4 @@
-//! Calls the application's message handler for a push consumer. Runs the consume hooks around each call, enforces the
-//! timeout and catches panics.
+//! Calls a push consumer's handler between its hooks, enforces the timeout and catches panics.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -28,18 +27,14 @@ pub(super) type HandlerFn =
     Box<dyn Fn(Vec<Delivery>) -> BoxFuture<'static, Outcomes> + Send + Sync>;
 
 pub(super) struct Handler {
-    /// The consumer's shared state: group, settings and stats.
     pub(super) membership: Arc<Membership>,
     function: HandlerFn,
     /// Limits the number of concurrent handler calls.
     pub(super) permits: Arc<Semaphore>,
 }
 
-/// The result of one handler call.
 pub(super) struct HandlerResult {
-    /// For each message, whether it is done or is to be retried.
     pub(super) outcomes: Outcomes,
-    /// How the call as a whole ended.
     pub(super) end: HandlerEnd,
     pub(super) elapsed: Duration,
 }
@@ -62,7 +57,7 @@ impl Handler {
             .expect("the semaphore is never closed")
     }
 
-    /// Runs the handler between its hooks. A timeout or panic becomes a retry of all messages.
+    /// A timeout or panic becomes a retry of all messages.
     pub(super) async fn call(
         &self,
         queue: &MessageQueue,
@@ -76,8 +71,6 @@ impl Handler {
         } = &*self.membership;
         let started = Instant::now();
         let hook_scope = HookScope::begin(&self.membership, queue, deliveries);
-        // Attaches the reason to each message, and returns the outcome that retries them all. An ordered consumer
-        // retries after the pause `settings.suspend`.
         let retry_all = |why: String| {
             deliveries
                 .iter()
@@ -131,7 +124,7 @@ impl Handler {
         }
     }
 
-    /// Runs the handler. Returns `Ok(None)` if it timed out, and `Err` with the panic message if it panicked.
+    /// Returns `Ok(None)` if the handler timed out, and `Err` with the panic message if it panicked.
     async fn run(&self, deliveries: Vec<Delivery>) -> Result<Option<Outcomes>, String> {
         let timeout = self.membership.settings.handler_timeout();
         // Create and drop the handler's future inside `catch_unwind`, because both steps can panic too.

@@ -1,6 +1,4 @@
-//! Tracks the health of a consumer. Each *part* of its work (a topic, a queue or a broker) reports success or failure
-//! through a `HealthIndicator`. The reports are combined into the consumer's state, its event stream and its log
-//! warnings.
+//! Combines the reports of a consumer's indicators into its state, its event stream and its log warnings.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,7 +19,6 @@ use crate::error::{Error, Result};
 pub(super) const STALLED_AFTER: Duration = Duration::from_secs(60);
 /// A message that has failed this many times is reported as stalled if it blocks later messages.
 pub(super) const STALLED_AFTER_FAILURES: i32 = 3;
-/// How far a reader of events may fall behind.
 const MAX_UNREAD_EVENTS: usize = 256;
 
 type IndicatorId = u64;
@@ -40,8 +37,7 @@ struct HealthState {
     /// Working parts through which messages of the subscribed topics arrive.
     delivering: BTreeSet<IndicatorId>,
     failing: BTreeMap<IndicatorId, FailingPart>,
-    /// The first lost commit (an offset that could not be stored, so that messages are redelivered) that
-    /// `check_commits` has not returned yet.
+    /// The first lost commit that `check_commits` has not returned yet.
     lost_commit: Option<Error>,
     /// `None` until the application subscribes to events, and after the consumer has stopped.
     events: Option<broadcast::Sender<ConsumerEvent>>,
@@ -53,7 +49,6 @@ struct FailingPart {
     scope: ProblemScope,
 }
 
-/// Whether a problem affects only this consumer or its whole group.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ProblemScope {
     Member,
@@ -76,7 +71,6 @@ impl HealthState {
         }
     }
 
-    /// Computes the consumer's state from its parts. The first matching rule wins.
     fn derive_state(&self) -> ConsumerState {
         use ConsumerState::{Degraded, Failing, Ready, Starting, Stopped, Stopping};
         match self.state {
@@ -127,7 +121,6 @@ impl Health {
         })
     }
 
-    /// Applies `change`, recomputes the consumer's state and wakes all waiters.
     fn change<T>(&self, change: impl FnOnce(&mut HealthState) -> T) -> T {
         let mut inner = self.inner.lock();
         let result = change(&mut inner);
@@ -147,7 +140,6 @@ impl Health {
         }
     }
 
-    /// Adds a part that has not been tried yet.
     pub(super) fn indicator(self: &Arc<Self>, part: ConsumerPart) -> HealthIndicator {
         let id = self.change(|inner| {
             inner.last_id += 1;
@@ -180,7 +172,7 @@ impl Health {
         self.change(|_| ());
     }
 
-    /// Enters `Stopping`. Forgets any earlier lost commit, so that `stop` reports only commits lost while stopping.
+    /// Forgets any earlier lost commit, so that `stop` reports only commits lost while stopping.
     pub(super) fn mark_stopping(&self) {
         self.change(|inner| {
             inner.lost_commit = None;
@@ -271,7 +263,7 @@ impl Health {
     }
 }
 
-/// The handle through which one part reports its health. Dropping it removes the part, and resolves its problem.
+/// Dropping an indicator removes the part, and resolves its problem.
 pub(super) struct HealthIndicator {
     health: Arc<Health>,
     id: IndicatorId,
@@ -310,8 +302,8 @@ impl HealthIndicator {
         });
     }
 
-    /// Marks the part as failing, and logs one warning for each kind of error. A new route or connection often helps,
-    /// so a retryable error is logged only from the second failure in a row.
+    /// Logs one warning for each kind of error. A new route or connection often helps, so a retryable error is logged
+    /// only from the second failure in a row.
     pub(super) fn report_failure(&self, error: &Error) {
         let must_warn = self.health.change(|inner| {
             self.is_healthy.store(false, Relaxed);
@@ -339,7 +331,6 @@ impl HealthIndicator {
                     scope: self.scope,
                 },
             );
-            // Warn unless this kind of error has already been logged.
             deserves_warning && !previous_of_same_kind.is_some_and(|previous| previous.is_logged)
         });
         if must_warn {

@@ -1,5 +1,4 @@
-//! Builds a consumer's answer to `GET_CONSUMER_RUNNING_INFO`: its settings, queues, subscriptions and stats, for admin
-//! tools.
+//! A consumer's answer to `GET_CONSUMER_RUNNING_INFO`, for admin tools.
 
 use std::sync::Arc;
 
@@ -9,8 +8,7 @@ use super::membership::Membership;
 use super::pulling::AssignedQueue;
 use crate::core::VERSION;
 
-/// `membership` is the state shared by the consumer's tasks, and its `core` that of the whole client. The answer
-/// follows the format of RocketMQ's Java client, without a thread dump (`jstack`).
+/// The answer follows the format of RocketMQ's Java client, without a thread dump (`jstack`).
 pub(super) fn running_info(
     membership: &Membership,
     consume_type: ConsumeType,

@@ -6,8 +6,7 @@
 //!
 //! * Each server has one *probe task* (`keep_probing`), which publishes whether the server is unresponsive.
 //! * Each waiting long poll has a *watcher* (`watch`), which follows those results. It gives the poll up if another
-//!   server can take over, and otherwise reports the error to the poll's `HealthIndicator`, from which the application
-//!   learns of problems.
+//!   server can take over, and otherwise reports the error to the poll's indicator.
 //!
 //! The watcher also reports good health. On an idle topic, the server answers a poll only when its hold time is over,
 //! and until then the indicator would keep showing an old problem. So the watcher sends a probe of its own. If that is
@@ -36,22 +35,18 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const WATCH_AFTER: Duration = Duration::from_millis(20);
 /// How often a long poll at an unresponsive server checks for an alternative server.
 const FAILOVER_CHECK_INTERVAL: Duration = Duration::from_millis(400);
-/// Time limit of a long poll, in addition to the time for which the server may hold it.
+/// Time limit of a long poll, in addition to its hold time.
 pub(super) const LONG_POLL_MARGIN: Duration = Duration::from_secs(10);
 
-/// A request that the server may hold until it has messages.
 #[derive(Clone, Copy)]
 pub(super) struct LongPoll<'a> {
     pub(super) addr: &'a str,
     pub(super) topic: &'a str,
-    /// How long the server may hold the request. With zero, a successful probe is not taken as proof that the server
-    /// has accepted the request.
+    /// With zero, a successful probe is not taken as proof that the server has accepted the request.
     pub(super) hold: Duration,
-    /// Reports the health of the polled queue or broker to the consumer's status.
     pub(super) indicator: &'a HealthIndicator,
 }
 
-/// Runs one probe task for each server at which a consumer has long polls.
 pub(super) struct LivenessMonitor {
     core: Arc<Core>,
     stopped: CancellationToken,
@@ -75,9 +70,8 @@ impl LivenessMonitor {
             .is_some_and(|probe_error| probe_error.borrow().is_some())
     }
 
-    /// Sends a long poll, and keeps its health indicator up to date while it waits. `has_alternative` says whether
-    /// another server could serve the poll. If so, and this server is unresponsive, gives up the poll and returns
-    /// `None`.
+    /// Returns `None` if it gives the poll up, because the server is unresponsive and `has_alternative` says that
+    /// another could serve it.
     pub(super) async fn call(
         self: &Arc<Self>,
         poll: LongPoll<'_>,
@@ -91,7 +85,6 @@ impl LivenessMonitor {
         }
     }
 
-    /// Monitors a long poll's server. Returns once it is unresponsive and `has_alternative` returns true.
     pub(super) async fn wait_for_failover(
         self: &Arc<Self>,
         poll: LongPoll<'_>,
@@ -101,7 +94,6 @@ impl LivenessMonitor {
         Box::pin(self.watch(poll, has_alternative)).await;
     }
 
-    /// Mirrors the server's probe results in the poll's indicator, until the poll can fail over.
     async fn watch(self: &Arc<Self>, poll: LongPoll<'_>, has_alternative: impl Fn() -> bool) {
         let mut probe_error = self.subscribe(poll);
         // A poll without a hold time is answered at once, so that answer should decide its health, not a probe: it may
@@ -127,8 +119,6 @@ impl LivenessMonitor {
         }
     }
 
-    /// Probes the server and updates the indicator. A server that answers the probe, and has not refused the earlier
-    /// long poll, has accepted that poll.
     async fn confirm_accepted(&self, poll: LongPoll<'_>) {
         if poll.indicator.is_failing() {
             // The previous poll failed, and this one may be refused too. Give its refusal time to arrive; otherwise the
@@ -141,7 +131,6 @@ impl LivenessMonitor {
         }
     }
 
-    /// Subscribes to the server's probe results, and starts its probe task if there is none.
     fn subscribe(self: &Arc<Self>, poll: LongPoll<'_>) -> watch::Receiver<Option<Error>> {
         let mut servers = self.servers.lock();
         let probe_error = servers.entry(poll.addr.to_owned()).or_insert_with(|| {
@@ -154,8 +143,7 @@ impl LivenessMonitor {
         probe_error.subscribe()
     }
 
-    /// The probe task of one server. Ends when no long poll waits there, unless the server is unresponsive and still in
-    /// the route.
+    /// Ends when no long poll waits there, unless the server is unresponsive and still in the route.
     async fn keep_probing(self: Arc<Self>, addr: String, topic: String) {
         let received_bytes = || {
             self.core
@@ -165,9 +153,8 @@ impl LivenessMonitor {
         };
         loop {
             let before = received_bytes();
-            // The server is quiet if no bytes have arrived during this round. Only a quiet server is probed, and a
-            // failed probe counts only if it is still quiet: on a slow network, the probe's answer may wait behind
-            // large answers.
+            // Only a quiet server is probed, and a failed probe counts only if the server is still quiet: on a slow
+            // network, the probe's answer may wait behind large answers.
             let is_quiet =
                 || received_bytes().is_none_or(|bytes| bytes == 0 || Some(bytes) == before);
             sleep(PROBE_INTERVAL).await;
@@ -194,8 +181,7 @@ impl LivenessMonitor {
         }
     }
 
-    /// Sends a cheap request. Any answer counts as success, including the "unsupported request" error of a filter
-    /// server (a process that filters messages on behalf of a broker).
+    /// Any answer counts as success, including the "unsupported request" error of a filter server.
     async fn probe(&self, addr: &str, topic: &str) -> Result<()> {
         let header = GetMinOffsetRequest {
             topic,

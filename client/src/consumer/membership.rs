@@ -1,5 +1,4 @@
-//! The state shared by all tasks of one consumer: its group, settings, subscriptions, health and stop signals. Both
-//! pull mode (owning queues) and receive mode (acknowledging single messages) build on it.
+//! The state that all tasks of one consumer share, in both modes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,9 +26,8 @@ use crate::filter::Subscription;
 use crate::route::Route;
 
 pub(super) struct Membership {
-    /// The client's connections and routes, which all its producers and consumers share.
     pub(super) core: Arc<Core>,
-    /// The group name. Like all names inside the consumer, it includes the client's namespace.
+    /// Like all names inside the consumer, this one includes the client's namespace.
     pub(super) group: String,
     pub(super) settings: Settings,
     topics: RwLock<BTreeMap<String, SubscribedTopic>>,
@@ -39,21 +37,16 @@ pub(super) struct Membership {
     pub(super) suspended: watch::Sender<bool>,
     pub(super) budget: Arc<MemoryBudget>,
     pub(super) health: Arc<Health>,
-    /// Detects servers that hang during long polls.
     pub(super) liveness: Arc<LivenessMonitor>,
     pub(super) stats: Stats,
-    /// Cancelled when the consumer begins to stop.
     pub(super) stopping: CancellationToken,
-    /// Cancelled when the consumer has stopped.
     pub(super) stopped: CancellationToken,
 }
 
 #[derive(Clone)]
 pub(super) struct SubscribedTopic {
     pub(super) subscription: Arc<Subscription>,
-    /// This topic's entry in the consumer's health status.
     pub(super) indicator: Arc<HealthIndicator>,
-    /// The broker sets (each a master and its slaves) seen in the topic's route.
     pub(super) broker_sets: Arc<TopicBrokerSets>,
 }
 
@@ -66,9 +59,7 @@ impl SubscribedTopic {
         self.name().starts_with(name::RETRY_PREFIX)
     }
 
-    /// Remembers the broker sets in the topic's route, and reports to `health` those that have left it, since their
-    /// messages cannot be read. Skips the retry topic: every broker that knows the group has that topic, even without
-    /// messages.
+    /// Skips the retry topic: every broker that knows the group has that topic, even without messages.
     pub(super) fn record_route(&self, route: &Route, health: &Arc<Health>) {
         if !self.is_retry_topic() {
             self.broker_sets.record_route(self.name(), route, health);
@@ -106,14 +97,13 @@ impl Membership {
         })
     }
 
-    /// Spawns a task that is cancelled when the consumer begins to stop.
+    /// The task is cancelled when the consumer begins to stop.
     pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.core
             .runtime
             .spawn(self.stopping.clone().run_until_cancelled_owned(task));
     }
 
-    /// Logs and counts a message that has become a dead letter.
     pub(super) fn report_dead_letter(&self, delivery: &Delivery) {
         tracing::warn!(
             id = delivery.id(),
@@ -160,7 +150,6 @@ impl Membership {
             .collect()
     }
 
-    /// Adds a subscription, or replaces that of its topic.
     pub(super) fn subscribe(&self, subscription: Subscription) {
         let mut topics = self.topics.write();
         let name = subscription.topic.clone();

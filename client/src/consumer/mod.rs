@@ -1,21 +1,17 @@
-//! The client's consumers. There are three public types:
+//! The client's consumers. [`PushConsumer`], [`PullConsumer`] and [`Receiver`] share one implementation, which
+//! `running` starts and stops. It works in pull mode (`pulling`) or in receive mode (`receiving`). The other modules
+//! support both.
 //!
-//! - [`PushConsumer`] (`push`) calls the application's handler with each message.
-//! - [`PullConsumer`] (`polled`, `stream`) lets the application poll for messages.
-//! - [`Receiver`] (`receiver`) lets the application fetch and acknowledge single messages.
+//! Terms of this folder:
 //!
-//! They share one implementation, which `running` starts and stops. It works in one of two modes. In `pulling`, a
-//! group's members divide the queues among themselves and commit offsets. In `receiving` (RocketMQ's POP), they own no
-//! queues and acknowledge each message.
-//!
-//! The other modules support both modes:
-//!
-//! - State: `settings`, `membership` (group and subscriptions) and `budget` (the memory limit).
-//! - Handler calls: `handler`, `watched` (hooks and tracing), and `outcome` and `failure` (return values).
-//! - Health: `health`, `status` (its public types), `liveness` (hung servers), and `group_checks` and `absent_sets`
-//!   (mismatched subscriptions, and brokers that have left a route).
-//! - Reports for admin tools: `stats` and `inspection`.
-//! - `shared_methods`: macros for the methods that the public types have in common.
+//! - The *membership* is the state that all tasks of one consumer share.
+//! - A *part* of the consumer's work (a topic, a queue or a broker) reports success or failure through its *indicator*.
+//!   A reported problem lasts until the part succeeds or its indicator is dropped.
+//! - The *budget* is one limit, for all queues, on the bytes of the message bodies that the consumer holds.
+//! - A consumer is *polled* if the application asks it for messages, instead of giving it a handler.
+//! - A pull or receive request is a long poll: the server may hold it unanswered for the *hold time*.
+//! - A queue's *start offset* is where the group begins in it, such as the queue's end for a new group.
+//! - A queue is *stalled* if one message keeps it from advancing for too long.
 //!
 //! `tests/layers.rs` enforces which module may import which.
 

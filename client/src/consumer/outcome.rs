@@ -1,4 +1,4 @@
-//! The outcomes that a message handler returns (done, retry or reject), and their conversions from `()` and `Result`.
+//! The outcomes that a handler returns, and their conversions from `()` and `Result`.
 
 use std::cell::Cell;
 use std::fmt::Display;
@@ -13,7 +13,6 @@ thread_local! {
     pub(super) static CONVERTED: Cell<Option<String>> = const { Cell::new(None) };
 }
 
-/// Logs the error, and stores its text in `CONVERTED`.
 fn record_error(error: &dyn Display) {
     // The alternate form of `anyhow` has the causes too.
     let text = format!("{error:#}");
@@ -57,7 +56,7 @@ impl Outcome {
         let Self::RetryAtLevel(level) = self else {
             return None;
         };
-        // Decode as described at `SECONDS_CODE_BASE`. Codes beyond both ranges are ordinary delay levels.
+        // Codes beyond both ranges are ordinary delay levels.
         match u128::from(level.abs_diff(i32::MIN)) {
             ms if ms < SECONDS_CODE_BASE => Some(Duration::from_millis(ms as u64)),
             code if code < 2 * SECONDS_CODE_BASE => {
@@ -98,7 +97,6 @@ impl OrderedOutcome {
         Self::SuspendFor(Duration::new(u64::MAX, 1))
     }
 
-    /// Converts to an `Outcome`. `pause` is the delay to use for [`Self::Suspend`].
     pub(super) fn into_outcome(self, pause: Duration) -> Outcome {
         match self {
             Self::Done => Outcome::Done,

@@ -68,7 +68,6 @@ impl PullConsumerBuilder {
 
     /// Starts the consumer.
     pub async fn start(self) -> Result<PullConsumer> {
-        // The argument is the message handler, which only a push consumer has.
         let handle = self.spec.start(None).await?;
         let Mode::Pulling(assignment) = &handle.mode else {
             unreachable!("its builder has no setting for receiving")
@@ -101,7 +100,6 @@ pub struct PullConsumer {
     /// Declared before `poller`, so that it is dropped first. When the last clone is dropped, the consumer thus stops
     /// before the poller could hand its unconsumed messages to other clones.
     handle: Arc<ConsumerHandle>,
-    /// Tracks the messages that this clone has polled. To *finish* them is to mark them as consumed.
     poller: Poller,
     auto_commit: bool,
     max_polled: usize,
@@ -159,7 +157,6 @@ impl PullConsumer {
     /// # Errors
     /// An offset was not stored. It is [`Error::CommitLost`] if its queue has gone to another member, which gets the messages again.
     pub async fn commit(&self) -> Result<()> {
-        // The argument limits the number of other clones whose messages may be marked as consumed: here, no limit.
         self.poller.finish_own_or_others(usize::MAX);
         self.handle.commit().await
     }
@@ -216,7 +213,7 @@ impl PullConsumer {
         Ok(())
     }
 
-    /// Returns the queue with the client's namespace added. Fails if it is not assigned to this consumer.
+    /// Adds the client's namespace. Fails if the queue is not assigned to this consumer.
     fn resolve_assigned(&self, queue: &MessageQueue) -> Result<MessageQueue> {
         let queue = with_namespace(self.core(), queue);
         self.queue_assignment().check_assigned(&queue)?;
@@ -349,8 +346,6 @@ impl PullConsumer {
     /// Call it only when the last poll is processed. Otherwise, as after a `select!`, call [`stop`](Self::stop).
     pub async fn shutdown(&self) {
         if self.auto_commit {
-            // Mark this clone's messages as consumed. If it has never polled and exactly one other clone has, mark that
-            // clone's messages instead.
             self.poller.finish_own_or_others(1);
         }
         _ = self.stop().await;

@@ -1,5 +1,4 @@
-//! [`PushConsumer`] and its builder: a consumer that fetches messages in the background and calls the application's
-//! handler with each.
+//! [`PushConsumer`] and its builder.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -44,12 +43,10 @@ impl PushConsumerBuilder {
         }
     }
 
-    // The builder methods that other consumer types have too, such as `subscribe`.
     shared_settings!();
 
-    /// Switches to receive mode (RocketMQ's POP): the consumer receives and acknowledges single messages, as a
-    /// [`Receiver`](crate::Receiver) does, instead of owning queues and pulling from them. The broker hides a message
-    /// while its handler runs.
+    /// Switches to receive mode: the consumer acknowledges single messages, as a [`Receiver`](crate::Receiver) does,
+    /// instead of owning queues. The broker hides a message while its handler runs.
     ///
     /// A failed message is redelivered according to the group's retry policy, and for concurrent handlers `max_retries`
     /// defaults to the group's limit. An ordered handler gets the messages of each [message
@@ -100,7 +97,6 @@ impl PushConsumerBuilder {
 
     /// Records consumed messages and their results in the topic `RMQ_SYS_TRACE_TOPIC`. Off by default.
     pub fn trace(mut self, on: bool) -> Self {
-        // An empty name selects the default trace topic.
         self.spec.settings.trace = on.then(String::new);
         self
     }
@@ -179,11 +175,9 @@ impl PushConsumerBuilder {
         O: Into<OrderedOutcome>,
     {
         self.spec.settings.is_ordered = true;
-        // The limit on the offset span of unconsumed messages does not apply to ordered consumption.
         self.spec.settings.limits.span = None;
         if let Some(receiving) = &mut self.spec.settings.receiving {
             receiving.in_order = true;
-            // Ordered handlers retry without limit by default.
             self.spec.settings.max_retries.get_or_insert(i32::MAX);
         }
         let pause = self.spec.settings.suspend_time;

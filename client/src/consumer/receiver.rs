@@ -1,5 +1,4 @@
-//! [`Receiver`] and its builder: a consumer in receive mode (RocketMQ's POP). It owns no queues. The broker hides each
-//! delivered message for its *invisible time*, and redelivers it unless it is acknowledged by then.
+//! [`Receiver`] and its builder.
 
 use std::sync::Arc;
 use std::time::Duration;

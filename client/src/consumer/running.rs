@@ -1,9 +1,4 @@
-//! The lifecycle of the consumer behind `PushConsumer`, `PullConsumer` and `Receiver`: starting it, registering it with
-//! the client's shared state (`Core`), and stopping it.
-//!
-//! A queue's *start offset* is where the group begins if it has no stored offset, such as the queue's end at the time
-//! the consumer started. *Filter servers* are processes beside the brokers, to which the client uploads WebAssembly
-//! filters.
+//! The lifecycle of the consumer behind `PushConsumer`, `PullConsumer` and `Receiver`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
@@ -31,7 +26,6 @@ use crate::filter::{Filter, FilterUpload, Subscription};
 use crate::stats::ConsumerFigures;
 use crate::trace::{TraceKind, Tracer};
 
-/// Everything needed to start a consumer, as collected by its builder.
 pub(super) struct ConsumerSpec {
     pub(super) core: Arc<Core>,
     pub(super) group: String,
@@ -43,17 +37,14 @@ pub(super) struct ConsumerSpec {
 }
 
 pub(super) enum Mode {
-    /// The consumer owns queues and commits offsets.
     Pulling(Arc<Assignment>),
-    /// The consumer acknowledges single messages from any queue (RocketMQ's POP).
     Receiving(Arc<Inbox>),
 }
 
 pub(super) struct Consumer {
-    /// The group, settings, subscriptions and health that all tasks of the consumer share.
     pub(super) membership: Arc<Membership>,
     pub(super) mode: Mode,
-    /// `None` if the application polls for messages itself.
+    /// `None` if the consumer is polled.
     handler: Option<Arc<Handler>>,
     tracer: Option<Arc<Tracer>>,
     stop: Once,
@@ -87,7 +78,7 @@ impl ConsumerSpec {
         }
     }
 
-    /// Starts the consumer. If the future is dropped before it completes, the consumer leaves the group.
+    /// If the future is dropped before it completes, the consumer leaves the group.
     pub(super) async fn start(self, handler: Option<HandlerFn>) -> Result<Arc<ConsumerHandle>> {
         let manual_queues = self.manual_queues.clone().unwrap_or_default();
         let consumer = self.build(handler).await?;
@@ -103,14 +94,13 @@ impl ConsumerSpec {
                 .map(|topic| consumer.prepare_topic(topic)),
         ))
         .await?;
-        // Join the group. From here on, an early return drops `handle`, which stops the consumer.
+        // From here on, an early return drops `handle`, which stops the consumer.
         let handle = consumer.register()?;
         for topic in &subscribed {
             membership.check_filter(&topic.subscription).await?;
         }
         // `check_filter` has already uploaded any WebAssembly filters.
         membership.core.heartbeat_without_uploads().await;
-        // Store the start offsets, and start the tasks that fetch messages.
         match &handle.mode {
             Mode::Pulling(assignment) => {
                 join_all(
@@ -133,7 +123,6 @@ impl ConsumerSpec {
                 }
             }
         }
-        // Start the health checks for brokers that leave a route, and for members with differing subscriptions.
         membership.spawn(watch_absent_sets(membership.clone()));
         let is_manually_assigned =
             matches!(&handle.mode, Mode::Pulling(assignment) if assignment.is_manual);
@@ -144,7 +133,7 @@ impl ConsumerSpec {
         Ok(Arc::new(handle))
     }
 
-    /// Validates the settings and creates the consumer, without joining the group.
+    /// Does not join the group yet.
     async fn build(self, handler: Option<HandlerFn>) -> Result<Arc<Consumer>> {
         let Self {
             core, mut settings, ..
@@ -163,7 +152,6 @@ impl ConsumerSpec {
         for (topic, filter) in self.filters {
             subscriptions.push(new_subscription(&core, &topic, filter)?);
         }
-        // Consumers that can retry messages also subscribe to the group's retry topic.
         if !settings.broadcast && (handler.is_some() || settings.receiving.is_some()) {
             subscriptions.push(Subscription::new(name::retry_topic(&group), Filter::all())?);
         }
@@ -231,7 +219,7 @@ fn group_taken_error(group: &str) -> Error {
 }
 
 impl Consumer {
-    /// Fetches the route of a topic, and records the start offsets of its queues. The topic need not exist yet.
+    /// The topic need not exist yet.
     async fn prepare_topic(&self, topic: &str) -> Result<()> {
         let route = self.membership.core.route(topic).await;
         if let Mode::Pulling(assignment) = &self.mode {
@@ -264,7 +252,6 @@ impl Consumer {
         Ok(handle)
     }
 
-    /// Adds or changes a subscription.
     pub(super) async fn subscribe(&self, topic: &str, filter: Filter) -> Result<()> {
         let membership = &self.membership;
         if membership.stopping.is_cancelled() {
@@ -305,7 +292,6 @@ impl Consumer {
         }
     }
 
-    /// For each assigned queue, the offset that would be committed now.
     pub(super) fn positions(&self) -> BTreeMap<MessageQueue, i64> {
         self.queues()
             .iter()
@@ -346,7 +332,7 @@ impl Consumer {
         self.membership.health.check_commits()
     }
 
-    /// Starts the stop, once. It runs in its own task, so that cancelling a caller cannot leave it half done.
+    /// The stop runs in its own task, so that cancelling a caller cannot leave it half done.
     fn begin_stop(self: &Arc<Self>) {
         self.stop.call_once(|| {
             self.membership.health.mark_stopping();
@@ -361,8 +347,6 @@ impl Consumer {
         });
     }
 
-    /// Waits for the messages in progress and leaves the group. Then waits until the queue locks are released
-    /// (`Pulling`), or the prefetched messages are returned to the brokers (`Receiving`).
     async fn drain_and_leave(&self) {
         let Membership {
             core,
@@ -395,7 +379,6 @@ impl Consumer {
     }
 }
 
-/// Adapts a consumer to the interface through which the client builds heartbeats and serves brokers' requests.
 struct RegisteredConsumer(Arc<Consumer>);
 
 impl ConsumerMember for RegisteredConsumer {
@@ -491,7 +474,6 @@ impl ConsumerMember for RegisteredConsumer {
                 broker.unwrap_or_default(),
                 message.queue_id(),
             ));
-            // The zeros stand for the queue's minimum and maximum offset, which are unknown here.
             match Delivery::new(
                 &handler.membership.core.settings,
                 message,

@@ -1,4 +1,4 @@
-//! The settings shared by all kinds of consumer, with their defaults and validation. The builders' methods set them.
+//! The settings shared by all kinds of consumer, with their defaults and validation.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,10 +12,8 @@ use crate::rebalance::Allocation;
 
 /// Lower bound of all periods, so that a period of zero does not cause a busy loop.
 pub(super) const MIN_PERIOD: Duration = Duration::from_millis(10);
-/// Maximum long-poll time. Brokers add that time to their clock, so it must be bounded. The consumer simply pulls again
-/// afterwards.
+/// Brokers add the hold time to their clock, so it must be bounded. The consumer simply pulls again afterwards.
 pub(super) const MAX_HOLD: Duration = Duration::from_secs(3600);
-/// The longest time for which a broker hides a message.
 pub(super) const MAX_INVISIBLE: Duration =
     Duration::from_millis(minimq_protocol::header::LONGEST_INVISIBLE_MS as u64);
 
@@ -46,10 +44,8 @@ impl StartFrom {
 /// Called with a topic and all its queues that are now assigned to this consumer.
 pub(crate) type AssignmentCallback = Arc<dyn Fn(&str, &[MessageQueue]) + Send + Sync>;
 
-/// Settings of receive mode (RocketMQ's POP), in which single messages are acknowledged.
 #[derive(Clone, Copy)]
 pub(crate) struct ReceiveSettings {
-    /// How long the broker hides a delivered message before it delivers it again (the visibility timeout).
     pub(crate) invisible_time: Duration,
     /// Whether the broker keeps extending the invisible time while the consumer is alive.
     pub(crate) auto_renew: bool,
@@ -71,26 +67,21 @@ pub(crate) struct Settings {
     /// `None` in pull mode.
     pub(crate) receiving: Option<ReceiveSettings>,
     pub(crate) broadcast: bool,
-    /// Whether the handler gets messages in order.
     pub(crate) is_ordered: bool,
     pub(crate) from: StartFrom,
     pub(crate) allocation: Allocation,
     pub(crate) concurrency: usize,
     pub(crate) handler_batch: usize,
-    /// `None`: see [`Settings::pull_batch`].
     pub(crate) pull_batch: Option<i32>,
     pub(crate) limits: BufferLimits,
     pub(crate) pull_pause: Duration,
-    /// `None`: see [`Settings::handler_timeout`].
     pub(crate) handler_timeout: Option<Duration>,
     pub(crate) max_retries: Option<i32>,
     /// How long an ordered queue pauses after its handler has failed.
     pub(crate) suspend_time: Duration,
     pub(crate) commit_every: Duration,
     pub(crate) rebalance_every: Duration,
-    /// How long a broker may hold a long poll.
     pub(crate) pull_hold: Duration,
-    /// `None`: see [`Settings::drain`].
     pub(crate) drain: Option<Duration>,
     pub(crate) on_assignment: Option<AssignmentCallback>,
     pub(crate) hooks: Vec<Arc<dyn ConsumeHook>>,

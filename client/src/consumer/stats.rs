@@ -14,7 +14,7 @@ use crate::stats::ConsumerCounters;
 const RATE_WINDOW_SECS: u64 = 60;
 const FAILURE_WINDOW_SECS: u64 = 3600;
 
-/// The counters of one second. `second` counts from the consumer's start.
+/// `second` counts from the consumer's start.
 #[derive(Debug, Default, Clone, Copy)]
 struct Bucket {
     second: u64,
@@ -57,8 +57,7 @@ impl Stats {
         self.started.elapsed().as_secs()
     }
 
-    /// Applies `change` to the topic's bucket for `second`, adds `failures` to its minute, and drops what has left the
-    /// windows.
+    /// Also drops the buckets and failures that have left their windows.
     fn update_bucket(
         &self,
         second: u64,

@@ -1,5 +1,4 @@
-//! The public types through which an application observes a consumer's health: its state, its current problems and its
-//! event stream.
+//! The public types through which an application observes a consumer's health.
 
 use std::fmt;
 use std::pin::Pin;

@@ -55,7 +55,6 @@ impl std::fmt::Debug for Received {
 pub struct MessageStream {
     /// Keeps the consumer running for as long as the stream exists.
     handle: Arc<ConsumerHandle>,
-    /// Hands out the buffered messages of the consumer's queues.
     polls: Arc<PollState>,
     next: Option<BoxFuture<'static, Option<Received>>>,
 }

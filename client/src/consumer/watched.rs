@@ -1,5 +1,4 @@
-//! Runs the application's `ConsumeHook`s before and after each call of a message handler, and provides the tracing span
-//! for the call.
+//! Runs the application's `ConsumeHook`s around each call of a handler, and provides the call's tracing span.
 
 use minimq_protocol::body::MessageQueue;
 use tokio::time::Instant;
@@ -15,7 +14,6 @@ use crate::panics::catch_panic;
 pub(super) struct HookScope<'a>(Option<HandlerCall<'a>>);
 
 struct HandlerCall<'a> {
-    /// The consumer's membership in its group, which provides the hooks and the group's name.
     membership: &'a Membership,
     queue: &'a MessageQueue,
     deliveries: Vec<Delivery>,
@@ -25,7 +23,7 @@ struct HandlerCall<'a> {
 }
 
 impl<'a> HookScope<'a> {
-    /// Clears the errors that earlier attempts recorded in the messages, and calls the `before` hooks.
+    /// Also clears the errors that earlier attempts recorded in the messages.
     pub(super) fn begin(
         membership: &'a Membership,
         queue: &'a MessageQueue,
@@ -54,7 +52,6 @@ impl<'a> HookScope<'a> {
         Self(Some(call))
     }
 
-    /// The span in which the handler runs.
     pub(super) fn span(&self) -> Span {
         self.0
             .as_ref()
@@ -62,7 +59,6 @@ impl<'a> HookScope<'a> {
             .unwrap_or_else(Span::none)
     }
 
-    /// Calls the hooks after the handler.
     pub(super) fn end(self, end: HandlerEnd) {
         let Some(call) = self.0 else { return };
         if let Some(span) = &call.span {

@@ -1,4 +1,4 @@
-//! Fetches the list of name server addresses from the HTTP endpoint set with `ClientBuilder::name_server_endpoint`.
+//! The HTTP request of `fetch_endpoint`.
 
 use std::io::Read;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use crate::error::{Error, Result};
 /// Maximum size in bytes of the response's headers, and separately of its body.
 const MAX_RESPONSE_BYTES: u64 = 64 * 1024;
 
-/// Fetches the list from an HTTP endpoint. Expects status 200, and reads the first line of the body.
+/// Expects status 200, and reads the first line of the body.
 pub(crate) async fn fetch_endpoint(url: &str, timeout: Duration) -> Result<String> {
     if !url.starts_with("http://") {
         return Err(Error::invalid(

@@ -1,5 +1,4 @@
-//! Validates several messages and encodes them as one batch send (an `Outgoing` request), and splits lists of messages
-//! that exceed a size limit.
+//! Encodes several messages as one batch, and splits lists of messages that exceed a size limit.
 
 use bytes::{Bytes, BytesMut};
 use minimq_protocol::batch::{BATCH_RECORD_OVERHEAD, BatchRecord};
@@ -36,13 +35,11 @@ pub fn split_batch(messages: Vec<Message>, max_bytes: usize) -> Vec<Vec<Message>
     batches
 }
 
-/// The approximate size of a message in a batch.
 pub(super) fn estimated_size(message: &Message) -> usize {
     BATCH_RECORD_OVERHEAD + message.body.len() + message.properties_len() + SYSTEM_PROPERTIES_BYTES
 }
 
 impl Outgoing {
-    /// Checks and encodes messages as one batch.
     pub(crate) fn batch(producer: &ProducerState, messages: Vec<Message>) -> Result<Self> {
         let Some(first) = messages.first() else {
             return Err(Error::invalid("batch", "it has no message"));
@@ -107,7 +104,7 @@ impl Outgoing {
         })
     }
 
-    /// Builds the request from records that are already encoded. `unique_keys` are the messages' ids, joined by `,`.
+    /// `unique_keys` are the messages' ids, joined by `,`.
     pub(super) fn from_records(
         topic: String,
         waits_for_store: bool,

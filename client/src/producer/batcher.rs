@@ -1,7 +1,6 @@
 //! Automatic batching for `Producer::send_batched`. Each message is encoded directly into the open batch of its topic,
-//! and its sender waits for the result of the whole batch. A batch is sent when it reaches its size, count or linger
-//! limit. Messages that wait for flush and replication (`waits_for_store`) are batched separately from those that do
-//! not.
+//! and its sender waits for the result of the whole batch. Messages that wait for flush and replication
+//! (`waits_for_store`) are batched separately from those that do not.
 //!
 //! A message takes this path:
 //!
@@ -9,8 +8,8 @@
 //! 2. `Batcher::put` appends it to the open batch, and returns a `BatchSlot` on which the sender waits.
 //! 3. The batch is closed, usually by `put` at the size or count limit, or by `send_due_batches` after the linger time.
 //!    Whatever the cause, it is then called a `FullBatch`.
-//! 4. `dispatch` spawns `send_full`. That takes a permit of the producer's semaphore `in_flight`, which limits the
-//!    requests, returns the `capacity` permits, and sends the batch.
+//! 4. `dispatch` spawns `send_full`. That takes an in-flight permit, returns the `capacity` permits, and sends the
+//!    batch.
 //! 5. `ResultReporter` wakes the senders, and each takes its own receipt from the batch's result.
 
 use std::future::poll_fn;
@@ -45,13 +44,12 @@ use crate::clock::now_ms;
 use crate::error::{Error, Result};
 use crate::message::Message;
 
-/// The position of a message in a batch.
 struct BatchSlot {
     outcome: Arc<BatchOutcome>,
     index: usize,
 }
 
-/// Starts the task that sends batches when they are due. It ends with the producer.
+/// The task ends with the producer.
 pub(super) fn start(shared: &Arc<ProducerState>) {
     if shared.batcher.is_some() {
         let linger_task = shared.stopping.clone();
@@ -76,8 +74,8 @@ pub(super) fn flush_and_close(shared: &Arc<ProducerState>) {
     }
 }
 
-/// Adds a message to the open batch of its topic and waits for its receipt. Does nothing until it is polled. A
-/// hand-written future, so that callers can poll it by reference without an allocation.
+/// A hand-written future, so that callers can poll it by reference without an allocation. It does nothing until it is
+/// polled.
 pub(super) struct BatchedSend<'p> {
     shared: &'p Arc<ProducerState>,
     state: State<'p>,
@@ -99,8 +97,6 @@ impl<'p> BatchedSend<'p> {
         }
     }
 
-    /// Adds the message to a batch, waiting for capacity if needed. Sends it alone if batching is off, if its kind
-    /// cannot be batched, or if deduplication may require it to go to a particular broker.
     fn begin(&self, mut message: Message) -> Result<State<'p>> {
         let shared = self.shared;
         shared.add_producer_properties(&mut message);
@@ -159,7 +155,6 @@ impl Future for BatchedSend<'_> {
 }
 
 impl Batcher {
-    /// Creates a batcher that buffers up to `max_in_flight` messages, or two full batches if that is more.
     pub(super) fn new(batching: Batching, max_in_flight: usize) -> Self {
         let capacity = batching.max_messages.saturating_mul(2).max(max_in_flight);
         Self {
@@ -171,7 +166,6 @@ impl Batcher {
         }
     }
 
-    /// Keeps the buffer of a batch for reuse, if nothing refers to it any more.
     fn recycle_buffer(&self, records: Bytes) {
         if let Ok(mut records) = records.try_into_mut() {
             records.clear();
@@ -197,14 +191,13 @@ impl Batcher {
         Ok(())
     }
 
-    /// Adds a message to its batch, and sends the batches that are complete. The caller must have taken a `capacity`
-    /// permit, which is returned on failure.
+    /// The caller must have taken a `capacity` permit, which is returned on failure.
     fn put(&self, shared: &Arc<ProducerState>, message: Message) -> Result<BatchSlot> {
         let slot = self.validate_and_append(shared, message);
         slot.inspect_err(|_| self.capacity.add_permits(1))
     }
 
-    /// Validates and appends a message, and sends any completed batches after the lock is released.
+    /// Sends any completed batches after the lock is released.
     fn validate_and_append(
         &self,
         shared: &Arc<ProducerState>,
@@ -224,8 +217,8 @@ impl Batcher {
         })
     }
 
-    /// Adds a message and its properties text to the open batch. `full` receives up to two completed batches: the
-    /// previous one if the message did not fit into it, and the message's own if that is now full.
+    /// `full` receives up to two completed batches: the previous one if the message did not fit into it, and the
+    /// message's own if that is now full.
     fn append(
         &self,
         shared: &ProducerState,
@@ -283,7 +276,6 @@ impl OpenBatches {
         self.topics.get_mut(name).ok_or(Error::Closed)
     }
 
-    /// Removes the batches that `predicate` selects.
     fn take(&mut self, predicate: impl Fn(&Batch) -> bool) -> Vec<FullBatch> {
         let mut full = Vec::new();
         for topic in self.topics.values_mut() {
@@ -296,7 +288,6 @@ impl OpenBatches {
         full
     }
 
-    /// The time at which the first batch is due.
     fn earliest_due(&self) -> Option<Instant> {
         let batches = self
             .topics
@@ -322,7 +313,6 @@ impl TopicBatches {
         self.batches[usize::from(waits_for_store)].as_ref()
     }
 
-    /// Removes the open batch.
     fn take(&mut self, waits_for_store: bool) -> Option<FullBatch> {
         // The batch is empty if its first message could not be encoded.
         let batch = self.batches[usize::from(waits_for_store)].take();
@@ -356,7 +346,7 @@ impl Batch {
         }
     }
 
-    /// Adds a message whose record has `len` bytes.
+    /// `len` is the size of the message's record.
     fn put(
         &mut self,
         message: Message,
@@ -365,8 +355,7 @@ impl Batch {
         len: usize,
         max_bytes: usize,
     ) -> Result<BatchSlot> {
-        // Encode the batch record, unless the message alone fills the batch. It is then sent as an ordinary request,
-        // from `only_message`.
+        // A message that alone fills the batch is sent as an ordinary request, from `only_message`.
         if len < max_bytes {
             let record = BatchRecord {
                 flag: message.flag,
@@ -384,7 +373,6 @@ impl Batch {
             }
             self.keys.push_str(key.as_str());
         }
-        // Keep the first message until a second joins it: a lone message is sent as an ordinary request.
         self.only_message = (self.count == 0).then_some((message, key));
         self.count += 1;
         self.bytes += len;
@@ -395,7 +383,6 @@ impl Batch {
     }
 }
 
-/// Sends batches when they are due.
 async fn send_due_batches(shared: Arc<ProducerState>) {
     let Some(batcher) = &shared.batcher else {
         return;
@@ -437,8 +424,6 @@ fn dispatch(shared: &Arc<ProducerState>, full: FullBatch) {
     shared.batch_tasks.spawn_on(sending, &shared.core.runtime);
 }
 
-/// Waits for the in-flight permit, frees the batch's share of the capacity, sends it, and reports the result to its
-/// senders.
 async fn send_full(
     shared: Arc<ProducerState>,
     full: FullBatch,
@@ -506,7 +491,6 @@ impl BatchSlot {
     }
 }
 
-/// Reports the result of a batch to the tasks that wait for it.
 struct ResultReporter(Arc<BatchOutcome>);
 
 impl ResultReporter {

@@ -37,7 +37,7 @@ impl Batching {
         Instant::now() + timeout + self.linger.min(FOREVER)
     }
 
-    /// Validates the limits. A batch is sent as one message, so it must fit in `max_message_size`.
+    /// A batch is sent as one message, so it must fit in `max_message_size`.
     pub(super) fn check(&self, max_message_size: usize) -> Result<()> {
         if self.max_messages == 0 || self.max_bytes == 0 {
             return Err(Error::invalid("batching", "sizes must be at least 1"));

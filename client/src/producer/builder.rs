@@ -33,8 +33,7 @@ use crate::trace::{TraceKind, Tracer};
 const MAX_TRANSACTION_CHECKS: usize = 2000;
 
 impl Settings {
-    /// Rejects invalid values, and clamps "unlimited" values such as `Duration::MAX` so that arithmetic on them cannot
-    /// overflow.
+    /// Clamps "unlimited" values such as `Duration::MAX` so that arithmetic on them cannot overflow.
     fn validate_and_clamp(&mut self) -> Result<()> {
         self.timeout = time_limits::checked("timeout", self.timeout)?;
         if let Some(timeout) = &mut self.attempt_timeout {
@@ -282,8 +281,8 @@ impl ProducerBuilder {
         let mut keyed_batching = self.settings.batching.unwrap_or_default();
         keyed_batching.max_bytes = keyed_batching.max_bytes.min(self.settings.max_message_size);
         let (features, kind) = (self.core.settings.features, self.settings.compression);
-        // If this build lacks the codec: turn compression off if it was only the default, and fail if the application
-        // asked for it. A `compress_from` of `usize::MAX` means off.
+        // A missing codec is an error only if the application asked for compression. A threshold of `usize::MAX` means
+        // off.
         match features.require(kind.feature(), "compression") {
             Err(_) if !self.wants_compression => self.settings.compression_threshold = usize::MAX,
             Err(missing) if self.settings.compression_threshold != usize::MAX => {

@@ -14,18 +14,15 @@ use tokio_util::sync::DropGuard;
 
 use crate::route::Route;
 
-/// The brokers at which a send has timed out. Sends avoid them until they answer again.
 #[derive(Default)]
 pub(super) struct HungBrokers {
-    /// For each hung broker, by name: the guard of the background task that probes it. Dropping the guard cancels the
-    /// task.
+    /// By broker name: the guard of the task that probes that broker. Dropping the guard cancels the task.
     pub(super) probes: RwLock<HashMap<String, DropGuard>>,
     pub(super) version: AtomicU64,
 }
 
 impl HungBrokers {
-    /// A counter that grows whenever a broker is added or removed, so that callers can detect that their cached choices
-    /// are stale.
+    /// Grows whenever a broker is added or removed, so that callers can detect that their cached choices are stale.
     pub(super) fn version(&self) -> u64 {
         self.version.load(Ordering::Acquire)
     }
@@ -39,7 +36,6 @@ impl HungBrokers {
         self.version() > 0 && self.probes.read().contains_key(broker)
     }
 
-    /// Whether any of `queues` is on a broker that is neither `broker` nor hung.
     pub(super) fn has_alternative(&self, queues: &[MessageQueue], broker: &str) -> bool {
         queues
             .iter()
@@ -53,9 +49,7 @@ impl HungBrokers {
     }
 }
 
-/// Caches, by topic name, whether brokers deduplicate the topic's messages (the topic attribute `dedup.window`). If so,
-/// a retried send stays on the same queue, so that the duplicate is detected. Brokers are queried only when a send
-/// needs this information.
+/// Whether each topic deduplicates. Brokers are queried only when a send needs the answer.
 #[derive(Default)]
 pub(super) struct DedupTopics(
     pub(super) DashMap<String, Arc<tokio::sync::Mutex<CachedDedupWindow>>>,
@@ -63,9 +57,8 @@ pub(super) struct DedupTopics(
 
 #[derive(Default)]
 pub(super) struct CachedDedupWindow {
-    /// Whether the topic deduplicates. `None` until a query has succeeded.
+    /// `None` until a query has succeeded.
     pub(super) has_window: Option<bool>,
-    /// When the cached value expires.
     pub(super) valid_until: Option<Instant>,
 }
 

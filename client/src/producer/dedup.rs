@@ -1,6 +1,5 @@
-//! The producer's part of deduplication, for topics with the attribute `dedup.window`. A broker set (a master and its
-//! slaves) recognises only duplicates of messages that it has stored itself. So all attempts of a send must go to one
-//! set, and all messages with the same `DEDUP_ID` to that id's *home* set.
+//! The producer's part of deduplication. A broker set knows nothing of the messages of other sets. So all attempts of a
+//! send must go to one set, and all messages with the same `DEDUP_ID` to that id's *home* set.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,28 +19,25 @@ use crate::error::{Error, Result};
 use crate::message::Message;
 use crate::route::Route;
 
-/// How long to cache whether a topic has `dedup.window`.
 const CACHE_TTL: Duration = Duration::from_secs(5);
-/// Maximum time that a send waits for that lookup.
 const MAX_LOOKUP_TIME: Duration = Duration::from_secs(1);
 /// How long a set that has left the route remains the home of its ids. The proxy uses the same time.
 const HOME_GRACE_PERIOD: Duration = Duration::from_secs(600);
 
-/// Whether the broker may have the message after an attempt with this error.
 pub(super) fn may_have_stored(error: &Error) -> bool {
     match (error.refusal_kind(), error.code()) {
-        // The broker has named the kind of its refusal. Only a store failure can happen after the message was written.
+        // Only a store failure can happen after the message was written.
         (Some(kind), _) => kind == RefusalKind::StoreFailed,
-        // There is only a response code. `SYSTEM_ERROR` may come from a broker that forwarded the send to its master.
-        // `SYSTEM_BUSY` is also used for a message that was stored without confirmed flush or replication.
+        // `SYSTEM_ERROR` may come from a broker that forwarded the send to its master. `SYSTEM_BUSY` is also used for a
+        // message that was stored without confirmed flush or replication.
         (None, Some(code)) => [response::SYSTEM_ERROR, response::SYSTEM_BUSY].contains(&code),
         (None, None) => !error.never_sent(),
     }
 }
 
 impl ProducerState {
-    /// Whether a topic has `dedup.window`. If no broker answers, returns the cached value, or `None` without one. Fails
-    /// if the lookup of another send lasts beyond `deadline`.
+    /// If no broker answers, returns the cached value, or `None` without one. Fails if the lookup of another send lasts
+    /// beyond `deadline`.
     pub(super) async fn has_dedup_window(
         &self,
         topic: &str,
@@ -99,8 +95,7 @@ impl ProducerState {
         None
     }
 
-    /// Whether sends to this topic may go to more than one broker set. True also if the route is unknown, or if a set's
-    /// master has recently left it.
+    /// True also if the route is unknown, or if a set's master has recently left it.
     pub(super) fn may_reach_several_sets(&self, topic: &str) -> bool {
         let routes = &self.core.routes;
         routes
@@ -115,7 +110,7 @@ impl ProducerState {
             && self.may_reach_several_sets(&self.core.add_namespace(&message.topic))
     }
 
-    /// A queue of the set that gets all messages with this `DEDUP_ID`, from any producer. `None`: any queue will do.
+    /// A queue of the id's home set. `None` if any queue will do.
     pub(super) async fn dedup_queue(
         &self,
         route: &Route,
@@ -132,7 +127,6 @@ impl ProducerState {
             return Ok(None);
         }
         // The candidates are the writable sets and those that are temporarily down, which remain the home of their ids.
-        // `home_set` picks one by hashing the id.
         let absent = self
             .core
             .routes

@@ -1,5 +1,4 @@
-//! Checks, before a send, that the broker supports the message's delay. A *timed* message has an explicit delivery
-//! time. A *delay level* is instead a position in the broker's list of delays, `messageDelayLevel`.
+//! Checks, before a send, that the broker supports the message's delay.
 //!
 //! A broker silently treats a level beyond its list as the last one. A user who passes 60, meaning seconds, would by
 //! default get two hours. So for a level beyond the default list, the client first asks for the broker's list.
@@ -16,23 +15,20 @@ use crate::error::{Error, Result};
 pub(super) const DEFAULT_MAX_LEVEL: i32 = 18;
 
 impl Outgoing {
-    /// Whether the message has a delivery time or a delay level that not every broker supports.
     pub(super) fn needs_delay_check(&self) -> bool {
         self.is_timed || self.delay_level > DEFAULT_MAX_LEVEL
     }
 }
 
 impl ProducerState {
-    /// Fails if the broker lacks the message's delay level, or if the message is timed and the broker does not support
-    /// timed messages. Any level passes if the broker's levels cannot be read.
+    /// Any level passes if the broker's levels cannot be read.
     pub(super) async fn check_delay_level(&self, addr: &str, outgoing: &Outgoing) -> Result<()> {
         if outgoing.is_timed {
             return self.core.require_timer_support(addr, &outgoing.topic).await;
         }
         let level = outgoing.delay_level;
         let is_supported = |max_level: i32| level <= max_level;
-        // No request is needed if the level is within the default list or the broker's cached maximum. The cache is
-        // never used to refuse a level, because the broker may have been restarted with more levels.
+        // The cache is never used to refuse a level, because the broker may have been restarted with more levels.
         if is_supported(DEFAULT_MAX_LEVEL)
             || self
                 .delay_levels
@@ -43,7 +39,6 @@ impl ProducerState {
         }
         let request = Command::request(request::GET_BROKER_CONFIG);
         let timeout = self.core.settings.request_timeout;
-        // If the levels are not disclosed, `i32::MAX` accepts every level.
         let max_level = match self.core.call(addr, request, timeout).await {
             Ok(answer) => parse_max_level(&answer.body).unwrap_or(i32::MAX),
             Err(Error::Refused { .. }) => i32::MAX,
@@ -63,7 +58,6 @@ impl ProducerState {
     }
 }
 
-/// The highest level in a broker's settings, which are in properties format.
 fn parse_max_level(settings: &[u8]) -> Option<i32> {
     let settings = String::from_utf8_lossy(settings);
     let key = "messageDelayLevel=";

@@ -1,9 +1,6 @@
 //! The fast path of a send: one message in one attempt, encoded directly into the connection's buffer almost without
 //! allocations. All other cases take the slow path in `send`: hooks, compression, a missing route or connection, and
 //! a failed attempt.
-//!
-//! The fast path relies on `Destinations`, a per-topic cache that holds a connection and a pre-encoded header for each
-//! queue.
 
 use std::cell::RefCell;
 use std::ops::ControlFlow;
@@ -40,8 +37,7 @@ thread_local! {
 }
 
 impl Destinations {
-    /// Builds a topic's cache of queues, connections and header templates, leaving out hung brokers (those at which a
-    /// send has timed out). Returns `None` if a master (broker id 0) is unknown or not connected, or if all are hung.
+    /// `None` if a master is unknown or not connected, or if all are hung.
     fn new(shared: &ProducerState, topic: &str) -> Option<Self> {
         name::check_topic(topic).ok()?;
         name::check_send_allowed(topic).ok()?;
@@ -89,7 +85,6 @@ impl ProducerState {
         self.core.routes.changes() + self.hung_brokers.version()
     }
 
-    /// The destinations of a topic, if all of them are known and connected.
     fn destinations(&self, topic: &str) -> Option<Arc<Destinations>> {
         let version = self.destinations_version();
         if let Some(cached) = self.destinations.get(topic)
@@ -107,9 +102,7 @@ impl ProducerState {
         Some(new)
     }
 
-    /// Whether the send needs nothing that only the slow path has: hooks, latency-based queue choice, queuing behind
-    /// rate-limited sends, system properties (as for timers), a delay level check, compression, a namespace, or routing
-    /// by deduplication id.
+    /// Whether the message needs nothing that only the slow path has.
     fn may_take_fast_path(&self, message: &Message) -> bool {
         self.hooks.is_empty()
             && self.queue_selector.is_round_robin()
@@ -122,8 +115,8 @@ impl ProducerState {
     }
 }
 
-/// The future of one send. Does nothing until it is polled. It is written by hand so that it is `Unpin`: callers can
-/// poll it by reference, for example in `tokio::select!`, without boxing it.
+/// The future of one send, which does nothing until it is polled. It is written by hand so that it is `Unpin`: callers
+/// can poll it by reference, for example in `tokio::select!`, without boxing it.
 pub(super) struct FastSend<'p> {
     shared: &'p ProducerState,
     state: State<'p>,
@@ -138,7 +131,6 @@ enum State<'p> {
     Done,
 }
 
-/// A message that was sent and waits for its answer.
 struct Attempt<'p> {
     call: PendingCall,
     message: Message,
@@ -158,7 +150,7 @@ impl<'p> FastSend<'p> {
         }
     }
 
-    /// Sends the message or switches to the slow path. `waited` is as in `State::New`.
+    /// `waited` is as in `State::New`.
     fn begin(
         &self,
         message: Message,
@@ -170,7 +162,6 @@ impl<'p> FastSend<'p> {
             return Ok(start_slow_path(shared, message, waited));
         }
         let now = Instant::now();
-        // Take an in-flight permit. If none is free, wait for one and then come here again.
         let (started, permit) = match waited {
             Some(waited) => waited,
             None => match shared.in_flight.try_acquire() {
@@ -185,7 +176,6 @@ impl<'p> FastSend<'p> {
                 }
             },
         };
-        // Choose the next queue, round-robin.
         let Some(destinations) = shared.destinations(&message.topic) else {
             return Ok(start_slow_path(shared, message, Some((started, permit))));
         };
@@ -200,7 +190,6 @@ impl<'p> FastSend<'p> {
             shared.destinations.remove(&message.topic);
             return Ok(start_slow_path(shared, message, Some((started, permit))));
         }
-        // Encode the request into the connection's buffer.
         let born_ms = now_ms();
         let key = UniqueKey::new(&shared.core, born_ms);
         let remaining = (started + shared.settings.timeout).saturating_duration_since(now);
@@ -240,7 +229,6 @@ impl<'p> FastSend<'p> {
     }
 }
 
-/// Starts the slow path. A send that already has its permit keeps it, and the time at which it began.
 fn start_slow_path<'p>(
     shared: &'p ProducerState,
     message: Message,
@@ -257,7 +245,6 @@ fn start_slow_path<'p>(
     }))
 }
 
-/// Continues on the slow path after a first attempt with this result.
 fn retry_on_slow_path<'p>(
     shared: &'p ProducerState,
     message: Message,
@@ -285,7 +272,6 @@ fn retry_on_slow_path<'p>(
 }
 
 impl<'p> Attempt<'p> {
-    /// Returns the receipt, or what to do next if the attempt was not successful.
     fn handle_answer(
         self,
         shared: &'p ProducerState,
@@ -332,7 +318,6 @@ impl<'p> Attempt<'p> {
                     .await
             })));
         }
-        // Mark the broker as hung if the attempt has timed out.
         shared.observe_attempt(&destination.queue, &result, self.started.elapsed());
         let attempts =
             SendAttempts::after_first(self.started, shared.settings.timeout, &destination.queue);

@@ -27,9 +27,9 @@ use crate::stats::ProducerFigures;
 /// the message by value. They wait while too many sends are in flight or a broker's rate quota is exceeded, and fail
 /// after the timeout set in the builder.
 ///
-/// A message may be stored even if its send has failed, unless [`Error::never_sent`] is true. If the send is
-/// repeated, the message may be stored twice, with the same unique key. A topic with the attribute `dedup.window`
-/// prevents that: see [`Message::dedup_id`].
+/// A message may be stored even if its send has failed, unless [`Error::never_sent`] is true. If the send is repeated,
+/// the message may be stored twice, with the same unique id. A topic with the attribute `dedup.window` prevents that:
+/// see [`Message::dedup_id`].
 ///
 /// # Cancel safety
 ///
@@ -92,7 +92,6 @@ impl Producer {
 
     /// Sends a message to this queue only.
     pub async fn send_to(&self, queue: &MessageQueue, message: Message) -> Result<SendReceipt> {
-        // The two `None`s give the message a new id and the current time.
         self.shared()
             .send_counters
             .track(1, self.send_copy(Some(queue), message, None, None))
@@ -152,10 +151,9 @@ impl Producer {
             .await
     }
 
-    /// Sends a message in a *message group*: a set of messages that keep their order, such as the events of one
-    /// purchase. It is unrelated to the producer group. Consumers that receive in order get one message of a group at a
-    /// time, and a failing message holds up only its own group. The queue is chosen as by
-    /// [`send_keyed`](Self::send_keyed), with `group` as the key.
+    /// Sends a message in a message group, whose messages keep their order. It is unrelated to the producer group.
+    /// Consumers that receive in order get one message of a group at a time, and a failing message holds up only its
+    /// own group. The queue is chosen as by [`send_keyed`](Self::send_keyed), with `group` as the key.
     pub async fn send_in_group(&self, group: &str, message: Message) -> Result<SendReceipt> {
         let name = minimq_protocol::properties::name::SHARDING_KEY;
         self.send_keyed(group, message.property(name, group)).await
@@ -166,8 +164,8 @@ impl Producer {
     /// [`strict_order`](crate::ProducerBuilder::strict_order).
     ///
     /// Prefer [`send_in_group`](Self::send_in_group). This method does not store the key in the message. An ordered
-    /// consumer in receive mode (POP) therefore cannot process different keys in parallel, and handles the whole queue
-    /// one message at a time.
+    /// consumer in receive mode therefore cannot process different keys in parallel, and handles the whole queue one
+    /// message at a time.
     ///
     /// ```no_run
     /// # use minimq_client::*;
@@ -185,7 +183,6 @@ impl Producer {
                 .send_selected(message, |queues| keyed::index_of(key, queues.len()))
                 .await;
         }
-        // Strict order: choose among all queues, including those of brokers that are down, and send only to that queue.
         let sending = async {
             let outgoing = Outgoing::single(shared, message)?;
             let deadline = Instant::now() + shared.settings.timeout;
@@ -440,7 +437,6 @@ impl Drop for Handle {
 }
 
 impl ProducerState {
-    /// Finishes the sends that have begun, and leaves the group.
     async fn drain_and_leave(self: Arc<Self>) {
         let drained = async {
             batcher::flush_and_close(&self);
@@ -462,8 +458,7 @@ impl ProducerState {
         }
     }
 
-    /// Removes the producer from this client, so that another one may use the group. Returns false if that was
-    /// already done.
+    /// Lets another producer use the group. Returns false if that was already done.
     fn release_group_name(&self) -> bool {
         let first = !self.has_left_group.swap(true, Ordering::AcqRel);
         if first {
@@ -487,7 +482,6 @@ impl ProducerMember for ProducerState {
 
     fn stop(self: Arc<Self>) -> BoxFuture<'static, ()> {
         async move {
-            // Only the first caller gets the guard. Dropping it wakes all callers.
             if let Some(shutdown_guard) = self.shutdown.begin() {
                 let producer = self.clone();
                 self.core.spawn_cleanup(async move {

@@ -1,5 +1,5 @@
-//! Routes sends around hung brokers, which do not answer in time. A send that may choose its broker gives up early
-//! enough to try another. Later sends avoid the hung broker until it answers a background probe or a send.
+//! Routes sends around hung brokers. A send that may choose its broker gives up early enough to try another. Later
+//! sends avoid the hung broker until it answers a background probe or a send.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -26,7 +26,6 @@ pub(super) fn failover_time(timeout: Duration) -> Duration {
 }
 
 impl ProducerState {
-    /// Marks the queue's broker as hung if the attempt timed out, or as recovered if it succeeded quickly.
     pub(super) fn observe_attempt<T>(
         &self,
         queue: &MessageQueue,
@@ -54,8 +53,6 @@ impl ProducerState {
         failover.min(self.settings.attempt_timeout.unwrap_or(failover)) / 2
     }
 
-    /// Marks the queue's broker as hung and starts probing it, if the wait was long enough. A broker is hung while it
-    /// has an entry in `probes`.
     fn observe_timeout(&self, queue: &MessageQueue, waited: Duration) {
         let mut probes = self.hung_brokers.probes.write();
         if waited < self.hung_threshold() {
@@ -71,7 +68,6 @@ impl ProducerState {
         }
         let probing = self.stopping.child_token();
         probes.insert(queue.broker_name.clone(), probing.clone().drop_guard());
-        // Invalidates the producer's cached send destinations.
         self.hung_brokers.version.fetch_add(1, Ordering::Release);
         drop(probes);
         tracing::warn!(
@@ -88,8 +84,8 @@ impl ProducerState {
             .spawn(probing.run_until_cancelled_owned(probe));
     }
 
-    /// Runs a step that precedes sending the message, with a timeout. A timeout is returned as a connect error, so that
-    /// the message counts as never sent.
+    /// The step precedes sending the message. So its timeout is returned as a connect error, and the message counts as
+    /// never sent.
     pub(super) async fn run_step_with_timeout(
         &self,
         limit: Duration,
@@ -107,14 +103,12 @@ impl ProducerState {
     }
 }
 
-/// Probes the queue's current master until it answers or leaves the routes, and then removes it from `hung`. The probes
-/// carry no message.
+/// Ends when the queue's current master answers or leaves the routes.
 async fn probe(core: Weak<Core>, hung: Arc<HungBrokers>, queue: MessageQueue) {
     loop {
         tokio::time::sleep(PROBE_INTERVAL).await;
         let Some(core) = core.upgrade() else { return };
         let addrs = core.routes.broker(&queue.broker_name).unwrap_or_default();
-        // Broker id 0 is the master.
         let Some(master) = addrs.get(&0) else { break };
         // Any answer shows that the broker is responsive, even a refusal because it does not support this request.
         let request = Command::request(request::DESCRIBE_FOR_SDK).with_ext("topic", &queue.topic);

@@ -13,22 +13,21 @@ use super::shared::ProducerState;
 use crate::error::{Error, Result};
 use crate::route::{ordered_queues, push_queues};
 
-/// The index of a key's queue, computed as the Java client does.
+/// The Java client computes the same index.
 pub(super) fn index_of(key: &str, queue_count: usize) -> usize {
     let count = i64::try_from(queue_count).unwrap_or(i64::MAX).max(1);
     usize::try_from((i64::from(java_string_hash(key)) % count).abs()).unwrap_or(0)
 }
 
 impl ProducerState {
-    /// Forces the topic's cached queue list to be rebuilt. Normally only a changed route does that, but while a topic
-    /// is resized, its order configuration may change although its route does not.
+    /// Normally only a changed route rebuilds the cached queue list, but while a topic is resized, its order
+    /// configuration may change although its route does not.
     pub(super) fn invalidate_queues(&self, topic: &str) {
         if let Some(mut cached) = self.strict_order_queues.get_mut(topic) {
             cached.route = None;
         }
     }
 
-    /// The queue of a key. With strict order it does not change when a broker leaves the route.
     pub(super) async fn queue_of_key(&self, topic: &str, key: &str) -> Result<MessageQueue> {
         let route = self.route(topic).await?;
         let select_queue = |queues: &[MessageQueue]| {

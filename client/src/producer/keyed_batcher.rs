@@ -1,6 +1,5 @@
-//! Implements `Producer::send_keyed_batched`: batching that preserves the order of each key. A key maps to one of the
-//! topic's queues (`MessageQueue`). Each of those has a local buffer of unsent messages (`PendingQueue`), and a task
-//! that sends them with at most one batch in flight.
+//! Implements `Producer::send_keyed_batched`. To keep the order of each key, every queue has a local buffer of unsent
+//! messages (`PendingQueue`), and a task that sends them with at most one batch in flight.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -27,7 +26,6 @@ use crate::error::{Error, Result};
 use crate::message::Message;
 
 impl PendingQueues {
-    /// Allows `max_in_flight` pending messages, or two full batches if that is more.
     pub(super) fn new(batching: Batching, max_in_flight: usize) -> Self {
         let capacity = batching.max_messages.saturating_mul(2).max(max_in_flight);
         Self {
@@ -52,8 +50,7 @@ impl PendingQueue {
         self.waiting.len() >= batching.max_messages || self.bytes >= batching.max_bytes
     }
 
-    /// Removes the first message, and those after it that can be in a batch with it. Messages whose time is over are
-    /// kept apart, so that they fail alone.
+    /// Messages whose time is over are kept apart, so that they fail alone.
     fn take_batch(&mut self, batching: Batching) -> (Vec<Message>, Vec<SendWaiter>) {
         let (mut messages, mut waiters, mut bytes) = (Vec::<Message>::new(), Vec::new(), 0);
         let now = Instant::now();
@@ -77,7 +74,6 @@ impl PendingQueue {
     }
 }
 
-/// Adds a message to the pending queue for its key, and waits for its receipt.
 pub(super) async fn send(
     shared: &Arc<ProducerState>,
     key: &str,
@@ -96,7 +92,6 @@ pub(super) async fn send(
     message.properties(&"0".repeat(MAX_ID_LEN))?;
     name::check_topic(&topic)?;
     name::check_send_allowed(&topic)?;
-    // This fair lock keeps a topic's sends in arrival order while they wait for a route or for capacity.
     let admission_lock = pending_queues
         .admission_locks
         .entry(topic.clone())
@@ -150,18 +145,17 @@ pub(super) async fn send(
     receipt.await.unwrap_or(Err(Error::Closed))
 }
 
-/// Sends the batches of one pending queue until it is empty.
+/// Ends when the pending queue is empty.
 async fn run_batch_sender(shared: Arc<ProducerState>, queue: MessageQueue) {
     let PendingQueues {
         batching,
         by_queue: pending_by_queue,
         ..
     } = &shared.pending_queues;
-    // If the runtime shuts down and drops this task, the guard fails the waiting sends.
     let mut guard = RemoveOnDrop(&shared, Some(&queue));
     loop {
-        // Decide under the lock what to do next. `Ok(batch)` means send it now. `Err((linger time left, signal))` is
-        // not a failure: it means wait for that time, or until the signal reports a full batch.
+        // `Ok` is a batch to send now. `Err` is no failure: it has the linger time left, and the signal of a full
+        // batch.
         let next = {
             let mut by_queue = pending_by_queue.lock();
             let pending = by_queue
@@ -249,7 +243,7 @@ async fn send_batch(
     }
 }
 
-/// Fails the pending messages that share a key with a failed batch, because sending them would break that key's order.
+/// Sending a message after a failed one with the same key would break that key's order.
 fn fail_pending_with_keys(
     shared: &ProducerState,
     queue: &MessageQueue,

@@ -1,17 +1,17 @@
 //! [`Producer`]: sends messages.
 //!
-//! - API and state: `handle` has the public methods and `shared` the state behind them. `builder` collects the
-//!   `settings`.
-//! - Sending: `send` is the retry loop, which takes an `outgoing` request and returns a `receipt`. `fast_path` handles
-//!   the common case of a single attempt, with the queues and connections cached in `destinations`.
-//! - Choosing a queue: `queue_choice` goes round-robin, `keyed` maps a key to a queue, and `hung_brokers` avoids
-//!   brokers that do not answer.
-//! - Batches: `batch` encodes one. `batcher` collects messages automatically in `open_batches`, within the limits in
-//!   `batching`. `keyed_batcher` does so in `pending_queues`, which keep each key's order.
-//! - Other kinds of send: `oneway`, `request_reply` and `transaction`.
-//! - Rate limits: `quota` resends what a broker has throttled, and `quota_waiters` keeps those sends in order.
-//! - Helpers: `dedup` supports the brokers' deduplication, `delay_level` validates delay levels, `unique_key` is a
-//!   message's id, and `contained_hook` catches panics in the application's send hook.
+//! Begin reading at `handle`, which has the public methods, and then `send`, the retry loop. `fast_path` handles the
+//! common case of a single attempt.
+//!
+//! Terms of this folder:
+//!
+//! - An in-flight *permit* is one of the producer's `max_in_flight` slots.
+//! - A broker is *hung* from a send's timeout until it answers again.
+//! - An *unconfirmed* message was stored, but its flush or replication was not confirmed.
+//! - A topic with the attribute `dedup.window` *deduplicates*: a broker set drops the repeat of a message that it has
+//!   stored itself. The broker's answer then has *placements*, a comma-separated list that says where each message is
+//!   stored and whether it is a duplicate.
+//! - A batch is *open* while it is being filled. Its first message waits for others for up to the *linger* time.
 
 mod batch;
 mod batcher;

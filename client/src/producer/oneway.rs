@@ -9,8 +9,7 @@ use super::shared::ProducerState;
 use crate::error::{Error, Result};
 
 impl ProducerState {
-    /// Hands the message to a connection, retrying if that fails. Once a connection has accepted the message, no other
-    /// broker is tried.
+    /// Once a connection has accepted the message, no other broker is tried.
     pub(super) async fn send_oneway(&self, outgoing: &Outgoing) -> Result<()> {
         let timeout = self.settings.timeout;
         let deadline = Instant::now() + timeout;
@@ -59,8 +58,6 @@ impl ProducerState {
         }
     }
 
-    /// Checks that the broker supports the message's delay, runs the application's pre-send hooks, and queues the
-    /// request on the connection to `addr`.
     async fn attempt_oneway(
         &self,
         outgoing: &Outgoing,

@@ -1,5 +1,4 @@
-//! The data structures of `Producer::send_batched`: the *open* batches, which are still being filled, and the splitting
-//! of a batch's receipt into one receipt for each message.
+//! The data structures of `Producer::send_batched`.
 
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
@@ -16,10 +15,8 @@ use super::unique_key::UniqueKey;
 use crate::error::Result;
 use crate::message::Message;
 
-/// How many buffers are kept for reuse.
 pub(super) const MAX_POOLED_BUFFERS: usize = 64;
 
-/// The open batches of a producer.
 pub(super) struct Batcher {
     pub(super) batching: Batching,
     pub(super) open: Mutex<OpenBatches>,
@@ -27,7 +24,6 @@ pub(super) struct Batcher {
     pub(super) capacity: Semaphore,
     /// Notified when a batch is opened, to wake the background task that sends batches when they are due.
     pub(super) opened: Notify,
-    /// Buffers of finished batches, for reuse.
     pub(super) buffer_pool: Mutex<Vec<BytesMut>>,
 }
 
@@ -40,9 +36,8 @@ pub(super) struct OpenBatches {
     pub(super) closed: bool,
 }
 
-/// The open batches of a topic.
 pub(super) struct TopicBatches {
-    /// The topic's name, including the client's namespace.
+    /// Includes the client's namespace.
     pub(super) name: String,
     /// The first is for messages that do not wait for flush and replication, the second for those that do.
     pub(super) batches: [Option<Batch>; 2],
@@ -50,27 +45,24 @@ pub(super) struct TopicBatches {
     pub(super) last_counts: [usize; 2],
 }
 
-/// An open batch.
 pub(super) struct Batch {
     pub(super) due: Instant,
     /// The first message, as long as it is the only one. A single message is not sent as a batch.
     pub(super) only_message: Option<(Message, UniqueKey)>,
     pub(super) records: BytesMut,
-    /// The messages' client-generated ids, joined by `,`.
+    /// The messages' unique ids, joined by `,`.
     pub(super) keys: String,
     pub(super) count: usize,
     pub(super) bytes: usize,
     pub(super) outcome: Arc<BatchOutcome>,
 }
 
-/// A batch that is complete.
 pub(super) struct FullBatch {
     pub(super) topic: String,
     pub(super) waits_for_store: bool,
     pub(super) batch: Batch,
 }
 
-/// The result of a batch, and the tasks that wait for it.
 pub(super) struct BatchOutcome {
     pub(super) result: OnceLock<Result<BatchReceipt>>,
     /// Indexed by the message's position in the batch.
@@ -82,10 +74,10 @@ pub(super) struct BatchReceipt {
     combined: SendReceipt,
     /// The end position of each id in `combined.id`. Empty for a single message.
     id_ends: Vec<usize>,
-    /// The same for `combined.offset_id`, the ids that the broker has assigned.
+    /// The same for `combined.offset_id`.
     offset_id_ends: Vec<usize>,
-    /// The same for the *placements*, the queue and offset of each message. The broker reports them only if
-    /// deduplication found a message already stored, since the offsets are then not consecutive.
+    /// The same for the placements. The broker reports them only if it has found a duplicate, since the offsets are
+    /// then not consecutive.
     placement_ends: Vec<usize>,
 }
 
@@ -115,7 +107,6 @@ impl BatchReceipt {
         }
     }
 
-    /// The receipt of one of the messages.
     pub(super) fn receipt(&self, index: usize) -> SendReceipt {
         if self.id_ends.is_empty() {
             return self.combined.clone();
@@ -139,7 +130,7 @@ impl BatchReceipt {
     }
 }
 
-/// Part `index` of a joined text whose parts end at `ends`. Empty if there are fewer parts.
+/// Empty if there are fewer parts.
 pub(super) fn nth_part<'a>(joined: &'a str, ends: &[usize], index: usize) -> &'a str {
     let begin = match index.checked_sub(1) {
         Some(before) => ends.get(before).map(|end| end + 1),

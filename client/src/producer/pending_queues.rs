@@ -1,5 +1,4 @@
-//! The buffers of `Producer::send_keyed_batched`, which chooses a message's queue by its key and sends in batches. Each
-//! destination queue has a *pending queue* of messages that wait, in order, to be sent.
+//! The buffers of `Producer::send_keyed_batched`.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -15,14 +14,13 @@ use super::receipt::SendReceipt;
 use crate::error::Result;
 use crate::message::Message;
 
-/// All pending queues of a producer.
 pub(super) struct PendingQueues {
     pub(super) batching: Batching,
     /// By topic: a fair lock that keeps sends in arrival order while they wait for a route or for capacity.
     pub(super) admission_locks: DashMap<String, Arc<tokio::sync::Mutex<()>>>,
     /// Limits the total number of pending messages.
     pub(super) capacity: Arc<Semaphore>,
-    /// The pending queue of each destination. An entry exists only while the task that sends its batches is running.
+    /// An entry exists only while the task that sends its batches is running.
     pub(super) by_queue: Mutex<HashMap<MessageQueue, PendingQueue>>,
 }
 
@@ -30,13 +28,11 @@ pub(super) struct PendingQueues {
 pub(super) struct PendingQueue {
     pub(super) waiting: VecDeque<(Message, SendWaiter)>,
     pub(super) bytes: usize,
-    /// Notified when enough messages for a full batch are waiting.
     pub(super) batch_ready: Arc<Notify>,
 }
 
 /// The caller that waits for a pending message's receipt.
 pub(super) struct SendWaiter {
-    /// The key by which the destination queue was chosen.
     pub(super) key: String,
     pub(super) enqueued_at: Instant,
     pub(super) deadline: Instant,

@@ -29,7 +29,6 @@ const FAILURE_LATENCY: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
 pub(super) struct QueueSelector {
-    /// The round-robin counter of each topic.
     counters: DashMap<String, Arc<AtomicUsize>>,
     /// `None` unless slow brokers are to be avoided.
     latencies: Option<Mutex<BrokerLatencies>>,
@@ -43,8 +42,7 @@ impl QueueSelector {
         }
     }
 
-    /// The next queue, if possible not at `last_broker`, where the previous attempt failed. `None` only if there are no
-    /// queues.
+    /// If possible, avoids `last_broker`, where the previous attempt failed. `None` only if there are no queues.
     pub(super) fn choose<'q>(
         &self,
         topic: &str,
@@ -54,7 +52,6 @@ impl QueueSelector {
         self.choose_at(topic, queues, last_broker, Instant::now())
     }
 
-    /// The next queue among those whose broker `is_eligible` accepts.
     pub(super) fn choose_among<'q>(
         &self,
         topic: &str,
@@ -99,7 +96,7 @@ impl QueueSelector {
         })
     }
 
-    /// Records the latency of an attempt. `None` means that it failed.
+    /// `None` means that the attempt failed.
     pub(super) fn record(&self, broker: &str, latency: Option<Duration>) {
         self.record_at(broker, latency, Instant::now());
     }
@@ -112,7 +109,6 @@ impl QueueSelector {
         }
     }
 
-    /// Whether queues are only used in turn, without regard to latency.
     pub(super) fn is_round_robin(&self) -> bool {
         self.latencies.is_none()
     }
@@ -124,7 +120,6 @@ impl QueueSelector {
         self.counter(topic).fetch_add(1, Ordering::Relaxed)
     }
 
-    /// The topic's round-robin counter, which starts at a random value.
     pub(super) fn counter(&self, topic: &str) -> Arc<AtomicUsize> {
         let new_counter = || Arc::new(AtomicUsize::new(random::below(1 << 16)));
         let counter = self

@@ -1,5 +1,4 @@
-//! Producer-side handling of quotas (a broker's rate limits): when a broker refuses a send as over quota, the producer
-//! waits and sends it again.
+//! When a broker refuses a send as over quota, the producer waits and sends it again.
 //!
 //! Refused sends enter a wait queue, and later sends queue behind them. After the broker's retry-after time, the oldest
 //! send is retried alone. Each answer that is not a refusal allows one more send in flight, like TCP's slow start, so
@@ -40,9 +39,8 @@ fn retry_after(answer: &Command) -> Option<Duration> {
 }
 
 impl ProducerState {
-    /// Sends a request to the broker at `addr`, and repeats it after each quota refusal. If the quota still refuses
-    /// shortly before `deadline`, returns the last refusal as an `Ok` answer. `attempt_timeout` limits each single
-    /// request.
+    /// Repeats the request after each quota refusal. If the quota still refuses shortly before `deadline`, returns the
+    /// last refusal as an `Ok` answer. `attempt_timeout` limits each single request.
     pub(super) async fn call_within_quota(
         &self,
         addr: &str,
@@ -69,8 +67,6 @@ impl ProducerState {
         loop {
             let answer = match &mut waiter {
                 Some(waiter) => match waiter.wait_until_allowed(give_up_at).await {
-                    // The flag is `FLAG_FOLLOWS` if another send is in flight. Otherwise it is 0 or, after a refusal,
-                    // `FLAG_RESUMES`, which makes the broker accept following sends again.
                     Ok(ordering_flag) => waiter.call(send_with_flag(ordering_flag)).await?,
                     Err(refusal) => return Ok(*refusal),
                 },

@@ -1,6 +1,5 @@
-//! The wait queues for sends that a broker's quota (rate limit) has refused. After the broker's retry-after time, the
-//! sends resume in their original order: first one alone, and then with a *window* (the number allowed in flight) that
-//! grows with each send that is not refused.
+//! The wait queues for sends that a quota has refused. The *window* is the number of sends that a throttled queue
+//! allows in flight.
 //!
 //! A send gets a `QuotaWaiter`, whose ticket fixes its position, and goes through these steps:
 //!
@@ -29,14 +28,12 @@ use tokio::time::{Instant, timeout_at};
 /// Caps the broker's retry-after time, because the quota may be raised meanwhile.
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
-/// All wait queues of a producer.
 #[derive(Default)]
 pub(super) struct QuotaWaitQueues {
     /// Keyed by the hash of topic and broker, and for ordered sends also the queue id. An entry exists while it has
     /// sends.
     by_key: Mutex<HashMap<u64, WaitQueue>>,
     hasher: RandomState,
-    /// Tickets are sequence numbers that give the order of the sends.
     next_ticket: AtomicU64,
     /// The number of unfinished sends that have had to wait.
     delayed: AtomicUsize,
@@ -51,7 +48,6 @@ pub(super) struct WaitQueue {
     throttle: Option<Box<Throttle>>,
 }
 
-/// The throttling of a wait queue after its latest refusal.
 pub(super) struct Throttle {
     refusal: Command,
     until: Instant,
@@ -147,12 +143,10 @@ impl QuotaWaiter<'_> {
             return Err(Box::new(throttle.refusal.clone()));
         }
         let has_older_waiter = wait_queue.waiting.range(..self.ticket).next().is_some();
-        // Wait to be woken if an older send is waiting or the window is full. A window of 0 admits one send once none
-        // is in flight.
+        // A window of 0 admits one send once none is in flight.
         if has_older_waiter || wait_queue.in_flight >= throttle.window.max(1) {
             return Ok(Some(give_up_at));
         }
-        // This send is next, and waits only for the retry-after time.
         Ok((now < throttle.until).then(|| throttle.until.min(give_up_at)))
     }
 
@@ -165,7 +159,7 @@ impl QuotaWaiter<'_> {
         wake.clone()
     }
 
-    /// Runs `call`. After its first poll, which writes the request, lets the next waiting send proceed.
+    /// After the first poll of `call`, which writes the request, lets the next waiting send proceed.
     pub(super) async fn call<T>(&self, call: impl Future<Output = T>) -> T {
         let mut call = pin!(call);
         // Only a send that has had to wait is listed in `waiting`.
@@ -183,7 +177,7 @@ impl QuotaWaiter<'_> {
         .await
     }
 
-    /// Throttles the wait queue for `wait`, and requeues this send at its original position.
+    /// The send keeps its original position.
     pub(super) fn record_refusal(&mut self, refusal: Command, wait: Duration) {
         let mut by_key = self.wait_queues.by_key.lock();
         let wait_queue = by_key.entry(self.key).or_default();
@@ -210,8 +204,7 @@ impl Drop for QuotaWaiter<'_> {
         wait_queue.waiting.remove(&self.ticket);
         if self.is_in_flight {
             wait_queue.in_flight -= 1;
-            // The send has ended without a refusal, so widen the window. A window of 0 means that the send predates the
-            // latest refusal, and proves nothing.
+            // A window of 0 means that the send predates the latest refusal, and proves nothing.
             if let Some(throttle) = wait_queue
                 .throttle
                 .as_mut()

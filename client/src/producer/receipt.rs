@@ -1,7 +1,4 @@
 //! [`SendReceipt`]: where a broker stored a message.
-//!
-//! A topic may deduplicate messages. The broker's answer then has *placements*: a comma-separated list that says, for
-//! each message sent, where it is stored and whether it is a duplicate of an earlier copy.
 
 use minimq_protocol::Command;
 use minimq_protocol::body::MessageQueue;
@@ -36,7 +33,8 @@ pub enum SendStatus {
 pub struct SendReceipt {
     /// Whether flush and replication were confirmed.
     pub status: SendStatus,
-    /// The unique key that this client assigned, or for a duplicate that of the first copy. For a batch, the keys are joined by `,`.
+    /// The unique id that this client assigned, or for a duplicate that of the first copy. For a batch, the ids are
+    /// joined by `,`.
     pub id: String,
     /// The id that the broker assigned, made of its address and the commit-log offset. For a batch, the ids are joined
     /// by `,`.
@@ -97,7 +95,6 @@ impl SendReceipt {
         }
     }
 
-    /// Updates the queue, offset and ids from the broker's placements.
     pub(super) fn apply_placements(&mut self, placements: &str) {
         let parsed: Vec<_> = placements.split(',').map_while(Placement::parse).collect();
         if let Some(first) = parsed.first() {
@@ -116,7 +113,6 @@ impl SendReceipt {
         }
     }
 
-    /// Reads the answer of the broker at `addr` to a message that was sent to `queue`.
     pub(super) fn from_answer(
         settings: &Settings,
         addr: &str,

@@ -19,7 +19,6 @@ use crate::error::{Error, Result};
 use crate::message::Message;
 use crate::{random, time_limits};
 
-/// Removes a request from the client's table of awaited replies when dropped.
 struct PendingReplyGuard<'a> {
     core: &'a Core,
     correlation_id: String,

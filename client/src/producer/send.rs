@@ -1,20 +1,16 @@
 //! The producer's general send path: encodes a message, chooses a queue, and retries or fails over until the message is
 //! stored or the deadline passes.
 //!
-//! A send takes a *permit* (one of the producer's `max_in_flight` slots), makes a first `attempt`, and passes the
-//! result to `retry_until_done`. Its `SendTarget` decides where a retry goes:
+//! A send takes a permit, makes a first `attempt`, and passes the result to `retry_until_done`. Its `SendTarget`
+//! decides where a retry goes:
 //!
 //! - `Any`: the producer chooses the queue, and prefers another broker.
 //! - `Selected`: a function chooses the queue, anew for each attempt.
 //! - `Queue`: the queue is fixed. An attempt that may have stored the message is not repeated, unless the send is
 //!   pinned.
 //!
-//! A topic with `dedup.window` drops a repeated message, but only at the broker that has the first copy. So after an
-//! attempt that may have stored the message, a send to such a topic is *pinned*: all retries go to that attempt's
-//! queue.
-//!
-//! A broker is *hung* from a send's timeout until it answers again. An *unconfirmed* message was stored, but its flush
-//! or replication was not confirmed.
+//! Only the broker set that has the first copy recognises a duplicate. So after an attempt that may have stored the
+//! message, a send to a deduplicating topic is *pinned*: all retries go to that attempt's queue.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,13 +49,11 @@ const MAX_ROUTE_AGE: Duration = Duration::from_millis(100);
 pub(super) const MIN_REMAINING_TIME: Duration = Duration::from_millis(5);
 
 impl Outgoing {
-    /// Checks and encodes a message.
     pub(crate) fn single(producer: &ProducerState, message: Message) -> Result<Self> {
         let unique_key = producer.core.unique_keys.next(now_ms());
         Self::with_key(producer, message, unique_key)
     }
 
-    /// As [`single`](Self::single), for a message that already has a unique key.
     pub(super) fn with_key(
         producer: &ProducerState,
         mut message: Message,
@@ -110,7 +104,6 @@ impl Outgoing {
         })
     }
 
-    /// The request that stores the message in this queue.
     pub(crate) fn request(
         &self,
         group: &str,
@@ -137,14 +130,12 @@ impl Outgoing {
     }
 }
 
-/// The retry state of one send.
 pub(super) struct SendAttempts {
     started: Instant,
     deadline: Instant,
     /// The attempts that count towards the retry limit, because they may have reached a broker.
     counted_attempts: u32,
     total_attempts: u32,
-    /// The names of the brokers tried, in order.
     brokers: Vec<String>,
     /// The queue of the last attempt.
     queue_id: i32,
@@ -180,7 +171,6 @@ impl ProducerState {
             .await
     }
 
-    /// As [`send_within`](Self::send_within), for a send that already has its permit.
     pub(super) async fn send_with_permit(
         &self,
         outgoing: &Outgoing,
@@ -194,7 +184,6 @@ impl ProducerState {
             .await
     }
 
-    /// Adds the properties of the hooks to a message, and the client's namespace if there is one.
     pub(super) fn add_producer_properties(&self, message: &mut Message) {
         // A message may pass here twice, for example when it is batched, but the hooks must run once.
         if std::mem::replace(&mut message.has_producer_properties, true) {
@@ -211,7 +200,6 @@ impl ProducerState {
         }
     }
 
-    /// Waits until another send may be in flight.
     pub(super) async fn acquire_permit(&self, timeout: Duration) -> Result<SemaphorePermit<'_>> {
         if let Ok(permit) = self.in_flight.try_acquire() {
             return Ok(permit);
@@ -222,7 +210,6 @@ impl ProducerState {
         .await
     }
 
-    /// The error text for a timeout while waiting for an in-flight permit.
     pub(super) fn permit_timeout_text(&self) -> String {
         format!(
             "none of the {} sends in flight was answered",
@@ -230,7 +217,6 @@ impl ProducerState {
         )
     }
 
-    /// Retries as far as needed and allowed, after a first attempt that ended with `result`.
     pub(super) async fn retry_until_done(
         &self,
         outgoing: &Outgoing,
@@ -295,7 +281,6 @@ impl ProducerState {
         let _ = tokio::time::timeout(wait, self.core.runtime.spawn(refresh)).await;
     }
 
-    /// The timeout of one attempt, given the whole send's `timeout` and whether another broker could take the message.
     pub(super) fn attempt_timeout(&self, can_fail_over: bool, timeout: Duration) -> Duration {
         match self.settings.attempt_timeout {
             Some(limit) => limit,
@@ -304,7 +289,6 @@ impl ProducerState {
         }
     }
 
-    /// If the topic deduplicates (`dedup.window`), pins the send to the queue that may already have its message.
     async fn pin_if_maybe_stored(
         &self,
         topic: &str,
@@ -323,8 +307,7 @@ impl ProducerState {
             && !attempts.pinned_to_queue
             && self.may_retry(error, &SendTarget::Any, attempts);
         // Pinning has two uses: it makes the retry of a fixed-queue send safe, and it keeps a retry from reaching
-        // another broker set (a master and its slaves), which could not recognise the duplicate. Skip the lookup if
-        // neither applies.
+        // another broker set, which could not recognise the duplicate. Skip the lookup if neither applies.
         if may_pin && (matches!(target, SendTarget::Queue(_)) || self.may_reach_several_sets(topic))
         {
             // The lookup may fail too. After a timeout, pin anyway: failing over from a broker that is only slow would
@@ -335,8 +318,8 @@ impl ProducerState {
         }
     }
 
-    /// Whether another attempt is allowed. Refusals during a master change, and retryable errors before the request was
-    /// sent, are retried until the deadline. Other errors are retried only up to the retry limit.
+    /// Refusals during a master change, and retryable errors before the request was sent, are retried until the
+    /// deadline. Other errors are retried only up to the retry limit.
     fn may_retry(&self, error: &Error, target: &SendTarget<'_>, attempts: &SendAttempts) -> bool {
         if Instant::now() >= attempts.deadline {
             return false;
@@ -363,7 +346,6 @@ impl ProducerState {
         }
     }
 
-    /// Makes one attempt: chooses the queue, finds its master, sends the request, and records the result.
     async fn attempt(
         &self,
         outgoing: &Outgoing,
@@ -389,7 +371,7 @@ impl ProducerState {
             Some(queue) => queue,
             None => self.choose_queue(&route, &outgoing.topic, target, last_broker)?,
         };
-        // Find the master (broker id 0). If it is hung, refresh the route first, since it may have been replaced.
+        // If the master is hung, refresh the route first, since it may have been replaced.
         let is_hung = self.hung_brokers.contains(&queue.broker_name);
         if is_hung {
             self.refresh_route(&outgoing.topic, attempts.remaining() / 3)
@@ -407,7 +389,6 @@ impl ProducerState {
             }
         };
         attempts.record_queue(queue);
-        // Use a shorter timeout if another broker could still take the message.
         let can_fail_over = matches!(target, SendTarget::Any)
             && required_queue.is_none()
             && !attempts.has_timed_out
@@ -431,7 +412,6 @@ impl ProducerState {
         let request = || outgoing.request(&self.group, self.settings.new_topic_queues, queue);
         let started = Instant::now();
         let is_ordered = !matches!(target, SendTarget::Any);
-        // Send, waiting and repeating while the broker's rate limit refuses the request.
         let answer = self
             .call_within_quota(
                 &addr,
@@ -461,7 +441,6 @@ impl ProducerState {
         };
         let elapsed = started.elapsed();
         self.run_after_hooks(outgoing, queue, &addr, &result, answer_fields, elapsed);
-        // Update the hung brokers and the latencies, which guide later queue choices.
         self.observe_attempt(queue, &result, elapsed);
         if !result.as_ref().is_err_and(is_client_side) {
             self.queue_selector
@@ -503,7 +482,6 @@ impl ProducerState {
         }
     }
 
-    /// Calls the hooks before an attempt.
     pub(super) fn run_before_hooks(
         &self,
         outgoing: &Outgoing,
@@ -521,7 +499,6 @@ impl ProducerState {
         })
     }
 
-    /// Calls the hooks after an attempt.
     fn run_after_hooks(
         &self,
         outgoing: &Outgoing,
@@ -547,7 +524,7 @@ impl ProducerState {
         }
     }
 
-    /// Returns the topic's route, and adds the topic to those whose routes are refreshed regularly.
+    /// Also adds the topic to those whose routes are refreshed regularly.
     pub(super) async fn route(&self, topic: &str) -> Result<Arc<Route>> {
         if !self.topics.contains_key(topic) {
             self.topics.insert(topic.to_owned(), ());
@@ -557,7 +534,7 @@ impl ProducerState {
             .await
     }
 
-    /// As [`route`](Self::route), with a deadline. No timer is created if the route is cached.
+    /// No timer is created if the route is cached.
     pub(super) async fn route_with_deadline(
         &self,
         topic: &str,
@@ -575,7 +552,6 @@ impl ProducerState {
         }
     }
 
-    /// The next queue, if possible neither at a hung broker nor at `last_broker`.
     fn any_queue<'q>(
         &self,
         topic: &str,
@@ -630,7 +606,7 @@ impl ProducerState {
     }
 }
 
-/// Waits for a permit. `what` is the text of the error if there is none in time.
+/// `what` is the text of the error if there is no permit in time.
 pub(super) async fn acquire_within<P>(
     permit: impl Future<Output = std::result::Result<P, AcquireError>>,
     timeout: Duration,
@@ -689,7 +665,6 @@ impl SendAttempts {
         }
     }
 
-    /// The state after a first attempt at this queue.
     pub(super) fn after_first(started: Instant, timeout: Duration, queue: &MessageQueue) -> Self {
         let mut attempts = Self::new(started, timeout);
         attempts.total_attempts = 1;
@@ -708,8 +683,7 @@ impl SendAttempts {
         }
     }
 
-    /// Wraps the error with the history of the attempts. The error of a single attempt stays unwrapped, unless it is a
-    /// transport error.
+    /// The error of a single attempt stays unwrapped, unless it is a transport error.
     fn into_error(self, topic: &str, error: Error) -> Error {
         if self.total_attempts <= 1 && !matches!(error, Error::Call(_)) {
             return error;

@@ -24,38 +24,30 @@ use crate::trace::Tracer;
 
 /// The state that the clones of a producer and its tasks share.
 pub(crate) struct ProducerState {
-    /// The client-wide state, shared with the client's other producers and consumers.
     pub(crate) core: Arc<Core>,
     pub(crate) group: String,
     pub(crate) settings: Settings,
     pub(super) queue_selector: QueueSelector,
-    /// The brokers that sends avoid because an earlier send timed out there.
     pub(super) hung_brokers: Arc<HungBrokers>,
-    /// Limits the number of concurrent sends.
     pub(super) in_flight: Arc<Semaphore>,
     /// Topics to which messages were sent. Their routes are refreshed regularly.
     pub(super) topics: DashMap<String, ()>,
     /// Topics to which requests can be sent, because the brokers that may get their replies know this client.
     pub(super) request_topics: DashSet<String>,
-    /// By topic: its cached queues and broker connections, so that a send need not look them up.
+    /// By topic.
     pub(super) destinations: DashMap<String, Arc<Destinations>>,
-    /// By broker address: the highest delay level (RocketMQ's predefined delivery delays) that the broker supports.
-    /// Filled on demand.
+    /// By broker address: the highest delay level that the broker supports. Filled on demand.
     pub(super) delay_levels: DashMap<String, i32>,
-    /// By topic: the queue list for strictly ordered sends, which includes brokers that are down.
+    /// By topic.
     pub(super) strict_order_queues: DashMap<String, StrictOrderQueues>,
-    /// Caches which topics the brokers deduplicate.
     pub(super) dedup_topics: DedupTopics,
-    /// The application's callback that answers a broker's question about the outcome of an open transaction.
     pub(super) transaction_checker: Option<TransactionChecker>,
     pub(super) transaction_check_permits: Arc<Semaphore>,
     pub(super) has_left_group: AtomicBool,
     pub(super) shutdown: Shutdown,
-    /// Collects the messages of `send_batched`. `None` if automatic batching is off.
+    /// `None` if automatic batching is off.
     pub(super) batcher: Option<Batcher>,
-    /// The messages passed to `Producer::send_keyed_batched` that have not been sent yet.
     pub(super) pending_queues: PendingQueues,
-    /// The sends that wait because a broker's quota is exceeded.
     pub(super) quota_wait_queues: QuotaWaitQueues,
     pub(super) send_counters: SendCounters,
     /// Cancelled when the producer shuts down, which flushes incomplete batches at once.

@@ -1,6 +1,5 @@
-//! Transactional sends. The producer stores a *half message*, which consumers cannot see; the application does its
-//! work; then the producer commits or rolls back. If the broker gets no decision, it sends a *check*, which the
-//! application's checker callback answers.
+//! Transactional sends. If the broker gets no decision about a half message, it sends a *check*, which the checker
+//! answers.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -24,7 +23,6 @@ use crate::hooks::{SendHook, TransactionEnd};
 use crate::message::Message;
 use crate::panics::panic_text;
 
-/// Time limit for sending the checker's decision to the broker.
 const CHECK_REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// An open transaction, whose half message is stored. If this value is dropped without a commit or rollback, the broker
@@ -110,7 +108,7 @@ impl std::fmt::Debug for Transaction {
     }
 }
 
-/// Sends the half message. Any delay level is dropped.
+/// Any delay level is dropped.
 pub(super) async fn begin(shared: &Arc<ProducerState>, message: Message) -> Result<Transaction> {
     if shared.transaction_checker.is_none() {
         return Err(Error::invalid(
@@ -138,7 +136,6 @@ fn notify_hooks(hooks: &[Arc<dyn SendHook>], end: &TransactionEnd<'_>) {
     }
 }
 
-/// Handles a check from the broker at `addr`: runs the checker in a new task, and sends its decision back.
 pub(super) fn check(shared: &ProducerState, addr: String, check: Command) {
     let Some(checker) = shared.transaction_checker.clone() else {
         tracing::warn!(
@@ -160,7 +157,6 @@ pub(super) fn check(shared: &ProducerState, addr: String, check: Command) {
                 check.header().map_err(|e| Error::bad_answer(&addr, e))?;
             let view =
                 MessageView::parse(check.body.clone()).map_err(|e| Error::bad_answer(&addr, e))?;
-            // The message was not pulled, so there is no queue, and no minimum or maximum queue offset.
             let delivery = Delivery::new(&core.settings, view, None, 0, 0)
                 .map_err(|e| Error::bad_answer(&addr, e))?;
             let (id, checked_message) = (delivery.id(), delivery.clone());

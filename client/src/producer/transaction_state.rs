@@ -7,7 +7,6 @@ use minimq_protocol::header::{TRANSACTION_COMMIT, TRANSACTION_ROLLBACK, TRANSACT
 
 use crate::Delivery;
 
-/// The application's callback that decides a transaction whose outcome the broker has not received.
 pub(super) type TransactionChecker =
     Arc<dyn Fn(Delivery) -> BoxFuture<'static, TransactionState> + Send + Sync>;
 

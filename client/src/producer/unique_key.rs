@@ -11,7 +11,6 @@ pub(super) struct UniqueKey {
 }
 
 impl UniqueKey {
-    /// Generates a new id with the client-wide generator in `core`.
     pub(super) fn new(core: &Core, now_ms: i64) -> Self {
         let mut text = [0; MAX_ID_LEN];
         let len = core.unique_keys.write(now_ms, &mut text).len();

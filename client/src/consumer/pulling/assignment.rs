@@ -1,16 +1,10 @@
-//! The set of queues assigned to a consumer in pull mode. Each queue has a `QueueSlot` and its own task, which locks,
-//! consumes and finally hands over the queue, so a hung broker delays only its own queues.
-//!
-//! A queue is *assigned* when a rebalance or the application selects it, and *acquired* (owned) once it is locked and
-//! its start offset is known. When *revoked*, it *drains* (messages in progress finish) and is *handed over* (committed
-//! and unlocked). `runner.stages` counts the queues that have yet to finish acquiring, draining and handing over, so
-//! that the consumer can wait until all are past a stage.
+//! The queues assigned to a consumer. Each has its own task, so a hung broker delays only its own queues.
 //!
 //! A consumer calls the methods in this order:
 //!
 //! 1. To start: `open`, `record_start_offsets`, and after its first heartbeat `commit_start_offsets` and `start`.
-//! 2. While it runs: `set_topic` after each rebalance, or `replace_all` if the application chooses the queues. Without
-//!    a handler, the application polls messages through `take`.
+//! 2. While it runs: `set_topic` after each rebalance, or `replace_all` if the application chooses the queues. A polled
+//!    consumer gets its messages through `take`.
 //! 3. To stop: `wait_until_drained`, and after it has left the group `wait_until_handed_over`.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,14 +42,12 @@ const SLOW_BROKER_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(in crate::consumer) struct Assignment {
     runner: QueueRunner,
-    /// The application chooses the queues, instead of sharing them with the group.
     pub(in crate::consumer) is_manual: bool,
     table: Mutex<AssignmentTable>,
 }
 
 #[derive(Default)]
 struct AssignmentTable {
-    /// The queues that this consumer should own, by topic.
     assigned: BTreeMap<String, BTreeSet<MessageQueue>>,
     /// One slot for each running queue task, including revoked queues that are still draining. Such a queue is
     /// reacquired only after its task has ended.
@@ -74,7 +66,6 @@ impl AssignmentTable {
     }
 }
 
-/// Messages of one queue that were handed to the application.
 pub(in crate::consumer) struct Batch {
     pub(in crate::consumer) queue: Arc<AssignedQueue>,
     pub(in crate::consumer) messages: Vec<Delivery>,
@@ -110,14 +101,14 @@ impl Assignment {
         &self.runner.membership
     }
 
-    /// Records the topic's start offsets, so that every message sent after this call is delivered.
+    /// Every message sent after this call is delivered.
     pub(in crate::consumer) async fn record_start_offsets(&self, topic: &str) {
         self.runner.start_offsets.record_fallbacks_once(topic).await;
     }
 
-    /// Commits the recorded start offsets. Call this only after a heartbeat has registered the group. Otherwise, once
-    /// the first queue has an offset, the broker takes the group for an existing reader and the other queues for newly
-    /// added ones, and has it read those from the beginning.
+    /// Call this only after a heartbeat has registered the group. Otherwise, once the first queue has an offset, the
+    /// broker takes the group for an existing reader and the other queues for newly added ones, and has it read those
+    /// from the beginning.
     pub(in crate::consumer) async fn commit_start_offsets(&self, topic: &str) {
         if !self.is_manual {
             self.runner.start_offsets.commit_end_offsets(topic).await;
@@ -138,7 +129,6 @@ impl Assignment {
         self.runner.started.cancel();
     }
 
-    /// Replaces the queues of one topic.
     pub(super) fn set_topic(self: &Arc<Self>, topic: &str, queues: BTreeSet<MessageQueue>) {
         let mut table = self.table.lock();
         let before = table.assigned.remove(topic).unwrap_or_default();
@@ -180,7 +170,6 @@ impl Assignment {
         }
     }
 
-    /// Replaces all queues.
     pub(in crate::consumer) fn replace_all(self: &Arc<Self>, queues: Vec<MessageQueue>) {
         // Begin with an empty set for each current topic, so that topics missing from `queues` are revoked.
         let mut by_topic = BTreeMap::from_iter(
@@ -199,7 +188,6 @@ impl Assignment {
         }
     }
 
-    /// Registers the slot and spawns its queue task.
     fn add_slot(self: &Arc<Self>, table: &mut AssignmentTable, slot: Arc<QueueSlot>) {
         // Stopping the consumer revokes all slots, and then waits for the tokens in `stages`. Take the tokens before
         // checking for revocation, so that a concurrent stop either prevents this task or waits for it.
@@ -237,7 +225,6 @@ impl Assignment {
         self.table.lock().assigned.keys().cloned().collect()
     }
 
-    /// The queues that are being pulled.
     pub(in crate::consumer) fn active(&self) -> Vec<Arc<AssignedQueue>> {
         let table = self.table.lock();
         table
@@ -248,7 +235,6 @@ impl Assignment {
             .collect()
     }
 
-    /// All acquired queues, including revoked ones that are still draining.
     fn owned(&self) -> Vec<Arc<AssignedQueue>> {
         self.table
             .lock()
@@ -274,7 +260,6 @@ impl Assignment {
         self.table.lock().slots.values().cloned().collect()
     }
 
-    /// Takes messages from the next queue that has some.
     pub(super) fn take(&self, max: usize) -> Option<Batch> {
         let table = &mut *self.table.lock();
         let after = table
@@ -323,8 +308,7 @@ impl Assignment {
         Ok(())
     }
 
-    /// Moves the queue to `offset`, and returns when that has taken effect. Waits for a queue that is assigned but not
-    /// acquired yet.
+    /// Returns when the seek has taken effect. Waits for a queue that is assigned but not acquired yet.
     pub(in crate::consumer) async fn seek(&self, queue: &MessageQueue, offset: i64) -> Result<()> {
         let max_wait = self
             .membership()
@@ -357,8 +341,7 @@ impl Assignment {
             .map(|queue| commit(&self.runner.store, queue, CommitKind::Confirmed));
         let mut results = join_all(commits).await;
         self.membership().health.check_commits()?;
-        // Return the first error. If any other commit reached its broker, `effects` makes sure that the error does not
-        // report `Error::never_sent`. Commits that had nothing to send are not counted for that.
+        // Commits that had nothing to send must not count as possible side effects.
         results.retain(|result| !matches!(result, Ok(SideEffects::None)));
         let mut effects = SideEffects::from_results(&results);
         results
@@ -392,7 +375,7 @@ impl Assignment {
         join_all(lags).await.into_iter().sum()
     }
 
-    /// During a stop: waits until the queues are drained, so that the consumer can leave the group.
+    /// A stopping consumer calls this before it leaves the group.
     pub(in crate::consumer) async fn wait_until_drained(&self) {
         self.runner.stages.draining.wait().await;
         match &self.runner.store {
@@ -412,7 +395,6 @@ impl Assignment {
         self.runner.stages.handing_over.wait().await;
     }
 
-    /// Calls `announce` for each topic whose active queues have changed. Never returns.
     async fn announce_changes(self: Arc<Self>) {
         let mut announced: BTreeMap<String, Vec<MessageQueue>> = BTreeMap::new();
         loop {
@@ -436,8 +418,7 @@ impl Assignment {
         }
     }
 
-    /// Notifies the brokers (by a new subscription version), the application's callback and the event stream of a
-    /// topic's queues.
+    /// The brokers learn of the change by a new subscription version.
     fn announce(&self, topic: &str, queues: &[MessageQueue]) {
         let Membership {
             core,

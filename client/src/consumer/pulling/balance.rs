@@ -1,6 +1,5 @@
 //! Client-side rebalancing: decides which queues this member of a consumer group gets (`RebalanceImpl` of RocketMQ
-//! 4.9.8). `Membership` has the consumer's group, settings and subscriptions, and `Assignment` the queues that it
-//! currently consumes.
+//! 4.9.8).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,7 +24,7 @@ const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 /// If a broker has not returned the member list within this time, the next broker is asked in parallel.
 const HEDGE_DELAY: Duration = Duration::from_millis(300);
 
-/// Rebalances periodically, and whenever subscriptions, routes or the group's members change. Never returns.
+/// Never returns.
 pub(in crate::consumer) fn keep_balanced(assignment: Arc<Assignment>) -> impl Future<Output = ()> {
     // The consumer's start waits for this token, which is dropped after the first round. It is taken outside the
     // future, so that it exists before the task runs.
@@ -45,7 +44,7 @@ pub(in crate::consumer) fn keep_balanced(assignment: Arc<Assignment>) -> impl Fu
     }
 }
 
-/// Recomputes this member's queues for each topic. A topic for which that fails keeps its current queues.
+/// A topic whose rebalance fails keeps its current queues.
 async fn rebalance(assignment: &Arc<Assignment>) -> Result<()> {
     let membership = assignment.membership();
     let topics = membership.topics();
@@ -56,7 +55,6 @@ async fn rebalance(assignment: &Arc<Assignment>) -> Result<()> {
             .for_each(|topic| topic.indicator.report_healthy());
         return Ok(());
     }
-    // Give up the queues of topics that are no longer subscribed.
     for topic in assignment.topics() {
         if membership.subscription(&topic).is_none() {
             assignment.set_topic(&topic, BTreeSet::new());
@@ -74,7 +72,6 @@ async fn rebalance(assignment: &Arc<Assignment>) -> Result<()> {
     join_all(topic_rebalances).await.into_iter().collect()
 }
 
-/// Computes this member's share of a topic's queues. A broadcast consumer gets all of them.
 async fn allocate_queues(
     membership: &Membership,
     subscribed: &SubscribedTopic,
@@ -107,8 +104,7 @@ async fn allocate_queues(
         .collect())
 }
 
-/// Fetches the client ids of the group's members. All members ask the brokers in the same order, so that they get the
-/// same list.
+/// All members ask the brokers in the same order, so that they get the same list.
 async fn member_ids(membership: &Membership, topic: &str, route: &Route) -> Result<Vec<String>> {
     let requests = Vec::from_iter(route.each_broker().zip(0..).map(|((_, addr), position)| {
         Box::pin(async move {
@@ -135,8 +131,7 @@ async fn member_ids(membership: &Membership, topic: &str, route: &Route) -> Resu
     ids
 }
 
-/// Fetches the member list from one broker. A list without this client counts as a refusal, except for a fixed
-/// allocation, which ignores the list.
+/// A list without this client counts as a refusal, except for a fixed allocation, which ignores the list.
 async fn member_ids_at(membership: &Membership, addr: &str) -> Result<Vec<String>> {
     let Membership {
         core,

@@ -1,8 +1,6 @@
-//! Commits a consumer's offset in one queue, to the broker or to a local file. A *confirmed* commit waits for the
-//! broker's answer; a *one-way* commit does not.
+//! Commits a consumer's offset in one queue.
 //!
-//! Only the queue's current owner may commit, because a former owner's stale offset would move the group backwards. The
-//! owner is the consumer that holds the queue's lock at the master, which it keeps renewing through `queue.lease`.
+//! Only the queue's current owner may commit, because a former owner's stale offset would move the group backwards.
 
 use std::time::Duration;
 
@@ -19,7 +17,6 @@ const RECOMMIT_INTERVAL: Duration = Duration::from_secs(30);
 /// How long a commit waits for the queue's lock to be renewed, if the lock may have been lost.
 const RENEWAL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Commits the queue's offset, unless it is already stored, `finalize_commits` was called, or a seek is pending.
 /// Returns `SideEffects::None` if nothing was written.
 pub(super) async fn commit(
     store: &OffsetStore,
@@ -81,8 +78,8 @@ async fn check_ownership(queue: &AssignedQueue) -> Result<()> {
     }
 }
 
-/// One periodic commit, which is one-way. If the offset has not moved since the last commit, it is also confirmed once,
-/// so that the consumer can later stop without contacting the broker.
+/// A periodic commit is one-way. If the offset has not moved since the last commit, it is also confirmed once, so that
+/// the consumer can later stop without contacting the broker.
 async fn periodic_commit(store: &OffsetStore, queue: &AssignedQueue) -> Result<()> {
     let is_idle = queue.last_commit.lock().await.offset == Some(queue.committable());
     commit(store, queue, CommitKind::Oneway).await?;
@@ -92,10 +89,9 @@ async fn periodic_commit(store: &OffsetStore, queue: &AssignedQueue) -> Result<(
     Ok(())
 }
 
-/// Commits regularly, and never returns.
+/// Never returns.
 pub(super) async fn commit_periodically(store: &OffsetStore, queue: &AssignedQueue) {
     let membership = &queue.membership;
-    // While this guard exists, the consumer's health report shows that the offset file cannot be written.
     let mut health_problem = None;
     loop {
         sleep(membership.settings.commit_every).await;

@@ -29,12 +29,10 @@ const MAX_CALLS_PER_TAKE: usize = 32;
 const MAX_INLINE_TIME: Duration = Duration::from_micros(100);
 const SPAWN_PERIOD: Duration = Duration::from_millis(100);
 
-/// Passes the queue's messages to the handler. Each call is first polled inline, and moves to its own task only if it
-/// has to wait.
+/// Each call is first polled inline, and moves to its own task only if it has to wait.
 ///
-/// Calls start in offset order. When the queue drains (for a rebalance, seek or stop), no new call starts and the
-/// started ones finish. The final commit therefore covers every consumed message, and the queue's next owner gets no
-/// duplicates.
+/// Calls start in offset order. When the queue drains, no new call starts and the started ones finish. The final commit
+/// therefore covers every consumed message, and the queue's next owner gets no duplicates.
 pub(super) async fn dispatch(queue: Arc<AssignedQueue>, handler: Arc<Handler>) {
     let batch_size = queue.membership.settings.handler_batch;
     let mut spawn_until: Option<Instant> = None;
@@ -57,7 +55,6 @@ pub(super) async fn dispatch(queue: Arc<AssignedQueue>, handler: Arc<Handler>) {
             let batch = taken.by_ref().take(batch_size).collect();
             let mut consuming = Box::pin(consume(queue.clone(), handler.clone(), batch, permit));
             let started = Instant::now();
-            // Poll the call once inline, unless a recent call has blocked the thread for too long.
             if spawn_until.is_none_or(|until| until <= started) {
                 let polled = poll_fn(|cx| Poll::Ready(consuming.as_mut().poll(cx))).await;
                 spawn_until = (started.elapsed() > MAX_INLINE_TIME).then(|| started + SPAWN_PERIOD);
@@ -119,7 +116,6 @@ struct ConsumedBatch {
     elapsed: Duration,
 }
 
-/// Calls the handler. Returns the batch if all messages succeeded; otherwise settles each message here.
 async fn consume(
     queue: Arc<AssignedQueue>,
     handler: Arc<Handler>,
@@ -147,8 +143,7 @@ async fn consume(
     ConsumedBatch::default()
 }
 
-/// Marks a message as finished. A failed message is first sent back to the broker; if that fails, it is retried
-/// locally.
+/// A failed message is first sent back to the broker; if that fails, it is retried locally.
 async fn settle(
     queue: &Arc<AssignedQueue>,
     mut delivery: Delivery,

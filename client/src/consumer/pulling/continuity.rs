@@ -33,7 +33,6 @@ struct Checkpoints {
     skipped: Checkpoint,
 }
 
-/// The divergence detector of one queue.
 pub(super) struct Continuity {
     checkpoints: Mutex<Checkpoints>,
     /// The id of the connection on which the checkpoints were last verified.
@@ -81,7 +80,7 @@ impl Continuity {
         }
     }
 
-    /// Returns the offset at which the master's queue diverges from what was read, or `None` if no divergence is found.
+    /// Returns the offset at which the master's queue diverges from what was read.
     pub(super) async fn check(
         &self,
         core: &Core,
@@ -105,8 +104,8 @@ impl Continuity {
             {
                 return Err(error);
             }
-            // After any other refusal, treat the connection as verified. The search may need the broker's archive
-            // (long-term storage), and an unavailable archive must not block reading new messages.
+            // After any other refusal, treat the connection as verified. The search may need the broker's archive, and
+            // an unavailable archive must not block reading new messages.
             Err(error @ (Error::Refused { .. } | Error::BadAnswer { .. })) => {
                 tracing::warn!(%queue, group, %error, "cannot check whether the broker has lost messages; the queue keeps its offset");
             }
@@ -150,7 +149,6 @@ impl Continuity {
     }
 }
 
-/// The store time of the message at `offset`, or `None` if the broker does not return it.
 async fn stored_ms_at(
     core: &Core,
     group: &str,

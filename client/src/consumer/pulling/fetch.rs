@@ -1,6 +1,5 @@
-//! The fetch loop of one queue: pulls messages, decompresses them and adds them to the queue's buffer, a `ProcessQueue`
-//! (`DefaultMQPushConsumerImpl` of RocketMQ 4.9.8). It pauses at that buffer's limits, and at the *budget*, the memory
-//! limit that all queues of the consumer share. `Membership` is the consumer's shared state.
+//! The fetch loop of one queue: pulls messages, decompresses them and adds them to the queue's buffer
+//! (`DefaultMQPushConsumerImpl` of RocketMQ 4.9.8). It pauses at the buffer's limits and at the budget.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -30,16 +29,13 @@ use crate::error::{Error, Result};
 use crate::filter::Subscription;
 use crate::process_queue::ProcessQueue;
 
-/// Pause after a failed pull.
 const ERROR_BACKOFF: Duration = Duration::from_secs(1);
-/// Pause while the broker cannot be reached.
 const UNREACHABLE_BACKOFF: Duration = Duration::from_millis(250);
 /// A pull is *early* if it reaches the broker before the heartbeat that registers the subscription. This is the pause
 /// after one.
 const EARLY_PULL_BACKOFF: Duration = Duration::from_millis(50);
 /// After this many early pulls in a row, they are treated like other errors.
 const MAX_EARLY_PULLS: u32 = 10;
-/// Pause after a pull that ends with `PullOutcome::TryAgain`.
 const RETRY_BACKOFF: Duration = Duration::from_millis(20);
 /// Pause before an unreadable message is pulled again. A changed filter may exclude it by then.
 const UNREADABLE_BACKOFF: Duration = Duration::from_secs(30);
@@ -48,7 +44,6 @@ const BUDGET_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a pull keeps its budget reservation, so that a hung broker cannot starve the other queues.
 const RESERVATION_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What the loops of all queues share.
 #[derive(Default)]
 pub(super) struct SharedFetchState {
     pub(super) filter_servers: FilterServers,
@@ -60,12 +55,10 @@ pub(super) struct SharedFetchState {
 
 pub(super) struct Fetcher {
     shared: Arc<SharedFetchState>,
-    /// The queue's pause flag and health indicator.
     slot: Arc<QueueSlot>,
     queue: Arc<AssignedQueue>,
-    /// Whether the application polls for messages, instead of having a handler.
     is_polled: bool,
-    /// The id of the broker that the last answer suggested pulling from. 0 is the master.
+    /// The id of the broker that the last answer suggested pulling from.
     suggested_broker: i64,
     /// Budget reserved for the next pull, after a message of the last answer did not fit and was discarded. Without
     /// reservations, all waiting queues would pull as soon as some budget is free, and most would have to discard their
@@ -97,7 +90,7 @@ impl Fetcher {
         }
     }
 
-    /// Pulls in a loop, backing off after errors. Never returns.
+    /// Never returns.
     pub(super) async fn run(mut self) {
         let mut early_pulls = 0;
         loop {
@@ -137,8 +130,7 @@ impl Fetcher {
         self.queue.membership.budget.available() > if is_only_queue { 0 } else { held_bytes }
     }
 
-    /// Waits until the queue is below its buffer limits and its share of the budget. An empty queue, or one with a
-    /// reservation, need not wait.
+    /// An empty queue, or one with a reservation, need not wait.
     async fn wait_for_room(&self) {
         let settings = &self.queue.membership.settings;
         let has_room = || {
@@ -153,7 +145,6 @@ impl Fetcher {
         }
     }
 
-    /// Pulls once, buffers the messages, handles a record that could not be buffered, and pauses if needed.
     async fn fetch(&mut self) -> Result<()> {
         let queue = self.queue.clone();
         let Membership {
@@ -209,7 +200,6 @@ impl Fetcher {
         Ok(())
     }
 
-    /// Sends one pull. Releases the reservation if the answer takes longer than `RESERVATION_TIMEOUT`.
     async fn pull(&mut self, subscription: Option<&Arc<Subscription>>) -> Result<PullOutcome> {
         let pull = Pull {
             queue: &self.queue,
@@ -229,7 +219,7 @@ impl Fetcher {
         answer.await
     }
 
-    /// Adds records to the queue's buffer until one fails. Returns the number added, and the reason for stopping early.
+    /// Returns the number of messages added to the buffer, and the reason for stopping early.
     fn unpack(
         &self,
         header: &PullMessageResponse,
@@ -301,9 +291,9 @@ impl Fetcher {
         (count, result.err())
     }
 
-    /// Moves a message that cannot be decompressed to the dead-letter queue. In two cases it returns an error instead,
-    /// which stops the queue at the message: the consumer is of a kind that never dead-letters automatically, or the
-    /// compression format is merely disabled in this build.
+    /// Makes a message that cannot be decompressed a dead letter. In two cases it returns an error instead, which stops
+    /// the queue at the message: the consumer is of a kind that never dead-letters automatically, or the compression
+    /// format is merely disabled in this build.
     async fn dead_letter(&self, record: MessageView, error: CompressionError) -> Result<()> {
         let Membership {
             core,
@@ -316,7 +306,6 @@ impl Fetcher {
             return Err(self.unreadable_error(error));
         }
         let offset = record.queue_offset();
-        // Wrap the record with an empty body and no queue offset range: sending it back needs only the stored record.
         let message = Delivery::with_body(
             &core.settings,
             record,
@@ -325,13 +314,11 @@ impl Fetcher {
             0,
             0,
         );
-        // Attach the error as the dead letter's reason.
         message.explain(&error);
         SendBack::of(&self.queue.membership)
             .dead_letter(&message)
             .await?;
         tracing::error!(queue = %self.queue.queue, group, offset, %error, "a message cannot be read");
-        // Advance the queue past the message.
         self.queue.put(Vec::new(), offset + 1);
         Ok(())
     }
@@ -344,7 +331,6 @@ impl Fetcher {
         }
     }
 
-    /// If the error shows that routes or heartbeats are outdated, refreshes them at once.
     async fn recover_from(&self, error: &Error) {
         let core = &self.queue.membership.core;
         match error {

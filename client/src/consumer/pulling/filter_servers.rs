@@ -1,5 +1,4 @@
-//! Chooses the filter server for a pull, avoiding those that have recently failed. Filter servers run beside a broker,
-//! and apply a consumer's WebAssembly filter to its pulls.
+//! Chooses the filter server for a pull, avoiding those that have recently failed.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -9,10 +8,8 @@ use tokio::time::Instant;
 
 use crate::random;
 
-/// How long to avoid a filter server that has failed.
 const AVOID_DURATION: Duration = Duration::from_secs(30);
 
-/// Filter servers that have recently failed.
 #[derive(Debug, Default)]
 pub(super) struct FilterServers {
     /// By address: until when the server is avoided.
@@ -20,7 +17,7 @@ pub(super) struct FilterServers {
 }
 
 impl FilterServers {
-    /// Picks a random server that has not recently failed. If every server has failed, picks any of them.
+    /// If every server has recently failed, picks any of them.
     pub(super) fn pick<'a>(&self, addresses: &'a [String], now: Instant) -> Option<&'a str> {
         let mut avoided = self.avoided_until.lock();
         avoided.retain(|_, until| *until > now);
@@ -38,7 +35,6 @@ impl FilterServers {
         }
     }
 
-    /// Whether there is a filter server that has not recently failed.
     pub(super) fn has_healthy(&self, addresses: &[String], now: Instant) -> bool {
         let avoided = self.avoided_until.lock();
         let is_healthy = |addr: &String| avoided.get(addr).is_none_or(|until| *until <= now);

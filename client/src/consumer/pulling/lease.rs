@@ -1,6 +1,5 @@
-//! A consumer's view of its lock on a queue. The broker grants the lock for a limited time, and a background task
-//! renews it. A `Lease` says whether the consumer can still be sure that it owns the queue, and so may commit offsets
-//! and run ordered handlers.
+//! A consumer's view of its lock on a queue, which the broker grants for a limited time. The lease decides whether the
+//! consumer may commit offsets and run ordered handlers.
 
 use std::time::Duration;
 
@@ -20,7 +19,6 @@ const EXPIRES_AFTER: Duration = Duration::from_secs(55);
 #[derive(Clone)]
 pub(super) enum LockState {
     Requested,
-    /// The request has failed.
     Unavailable(Error),
     Refused(LockHolder),
     Held {
@@ -33,7 +31,6 @@ pub(super) enum LockState {
     Lost,
 }
 
-/// Who has a lock that was refused.
 #[derive(Clone, Copy)]
 pub(super) enum LockHolder {
     /// The broker confirms that the holder is a live member of the group.
@@ -52,14 +49,13 @@ impl LockState {
             Self::Held { since, connection } => {
                 since.elapsed() < VALID_FOR && !connection.is_closed()
             }
-            // A concurrent (unordered) consumer may proceed without the lock, for example if the broker grants none. It
-            // counts as the owner until another member is known to hold the lock.
+            // A concurrent consumer may proceed without the lock, for example if the broker grants none. It counts as
+            // the owner until another member is known to hold the lock.
             other => !other.is_lost(),
         }
     }
 }
 
-/// A read-only view of the state of one queue's lock.
 #[derive(Clone)]
 pub(super) struct Lease(watch::Receiver<LockState>);
 
@@ -84,7 +80,7 @@ impl Lease {
         }
     }
 
-    /// Whether this consumer may still act as the queue's owner. Meaningful only after it has acquired the queue.
+    /// Meaningful only after the consumer has acquired the queue.
     pub(super) fn is_owner(&self) -> bool {
         self.0.borrow().is_owner()
     }
@@ -98,7 +94,6 @@ impl Lease {
         certain.is_ok_and(|state| !state.is_lost())
     }
 
-    /// Returns when another client has the lock.
     pub(super) async fn wait_until_lost(&self) {
         _ = self.0.clone().wait_for(LockState::is_lost).await;
     }
@@ -119,7 +114,7 @@ impl Lease {
         }
     }
 
-    /// Returns when this consumer has released the lock, which closes the channel.
+    /// Releasing the lock closes the channel.
     pub(super) async fn wait_until_released(mut self) {
         while self.0.changed().await.is_ok() {}
     }

@@ -1,8 +1,4 @@
-//! Acquires, renews and releases a consumer's queue locks at the brokers (`RebalanceImpl` of RocketMQ 4.9.8). The
-//! holder of a lock owns the queue.
-//!
-//! A "claim" is this consumer's wish to hold a queue's lock, whether or not the broker has granted it yet. A "member"
-//! is a consumer of the same group.
+//! Acquires, renews and releases a consumer's queue locks at the brokers (`RebalanceImpl` of RocketMQ 4.9.8).
 //!
 //! One task for each broker sends all lock requests, so an unlock never overtakes a lock, and a hung broker does not
 //! delay the others.
@@ -100,7 +96,6 @@ impl QueueLocks {
     }
 }
 
-/// The intent to hold one queue's lock. `lease` shows whether the lock is currently granted.
 pub(super) struct LockClaim {
     broker_locks: Arc<BrokerLocks>,
     queue: MessageQueue,
@@ -138,7 +133,6 @@ impl LockClaim {
     }
 }
 
-/// This consumer's locks at one broker.
 struct BrokerLocks {
     membership: Arc<Membership>,
     broker_name: String,
@@ -187,7 +181,6 @@ struct LockAnswer {
 }
 
 impl BrokerLocks {
-    /// Wakes this broker's task, and spawns it if it is not running.
     fn wake(self: &Arc<Self>, table: &mut LockTable) {
         if !std::mem::replace(&mut table.has_task, true) {
             tokio::spawn(self.clone().run());
@@ -195,8 +188,7 @@ impl BrokerLocks {
         self.changed.notify_one();
     }
 
-    /// The task of one broker. Sends the requests that are due, and sleeps until the next one is, the table changes, or
-    /// the connection closes. Ends when nothing is claimed or left to unlock.
+    /// Ends when nothing is claimed or left to unlock.
     async fn run(self: Arc<Self>) {
         loop {
             self.send_due_unlocks().await;
@@ -230,9 +222,8 @@ impl BrokerLocks {
         }
     }
 
-    /// The mode for a claim's next lock request. A concurrent (unordered) consumer takes a lock from a former member
-    /// once it has waited for `HANDOVER_TIME`, the time in which a live owner normally releases a queue. A renewal
-    /// never takes a lock over.
+    /// A concurrent consumer takes a lock from a former member once it has waited for `HANDOVER_TIME`. A renewal never
+    /// takes a lock over.
     fn lock_mode_of(&self, entry: &ClaimEntry) -> LockMode {
         let is_held = matches!(*entry.state.borrow(), LockState::Held { .. });
         if is_held
@@ -245,7 +236,6 @@ impl BrokerLocks {
         }
     }
 
-    /// Requests the locks that are due and need this mode, and publishes the results to their leases.
     async fn send_due_locks(&self, mode: LockMode) {
         let requested_at = Instant::now();
         let queues: Vec<MessageQueue> = {
@@ -326,8 +316,8 @@ impl BrokerLocks {
         })
     }
 
-    /// Sends the pending unlocks if they are due. Retryable failures are retried while the consumer runs, because a
-    /// broker keeps its locks across a restart, and the next owner waits for them.
+    /// An unlock that fails with a retryable error is repeated while the consumer runs, because a broker keeps its
+    /// locks across a restart, and the next owner waits for them.
     async fn send_due_unlocks(&self) {
         let Membership { core, stopping, .. } = &*self.membership;
         // `_released` lives until this function ends, so that `LockClaim::release` returns only after the attempt.

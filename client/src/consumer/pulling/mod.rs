@@ -1,16 +1,17 @@
-//! The consumer's pull mode: the members of a group divide the queues among themselves, pull messages from them, and
-//! commit offsets. Begin reading at `owner`, the task that manages one assigned queue.
+//! Pull mode. Begin reading at `owner`, the task that manages one assigned queue. `balance` decides which queues this
+//! member gets, and `assignment` starts a task for each.
 //!
-//! - Assignment: `balance` decides which queues this member gets, and `assignment` starts a task for each. `slot` has a
-//!   queue's control state, and `queue` its message buffer.
-//! - Queue locks: `locks` acquires and renews them at the brokers, and `lease` tracks whether a lock is still valid.
-//! - Fetching: `fetch` is the loop, `request` sends one pull, and `filter_servers` chooses the server for a pull with a
-//!   WebAssembly filter. `continuity` detects that a broker has reused offsets after losing data.
-//! - Delivery: `concurrent` and `ordered` call the application's handler, and `polls` serves an application that polls.
-//!   `send_back` has failed messages retried, and `stall` reports a queue that does not advance. `group_pause` holds
-//!   messages back while the group is paused.
-//! - Offsets: `start` finds a queue's initial offset, and `commit` saves progress. `offset_store` keeps offsets at the
-//!   brokers or in a local file (`offset_file`).
+//! Terms of this folder:
+//!
+//! - A queue is *assigned* when a rebalance or the application selects it. It is *acquired*, or *owned*, once it is
+//!   locked at the broker and its start offset is known.
+//! - A *revoked* queue *drains*: nothing more is pulled or handed to the application, and the messages in progress may
+//!   finish. It is then *handed over*: its offset is committed, and it is unlocked.
+//! - A queue's *slot* lasts as long as its assignment. Its `AssignedQueue` is the state of consuming it from one start
+//!   offset, and a seek replaces that within the same slot.
+//! - A *claim* is the wish to hold a queue's lock, whether or not the broker has granted it. The *lease* says whether
+//!   the consumer can still be sure that it holds the lock.
+//! - A *confirmed* commit waits for the broker's answer, and a *one-way* commit does not.
 
 mod assignment;
 mod balance;

@@ -1,8 +1,8 @@
 //! Stores the offsets of a broadcast consumer in a local file, in the format of `LocalFileOffsetStore` of RocketMQ
 //! 4.9.8.
 //!
-//! Each member (consumer instance) of the group on a machine has its own file in the group's folder, and locks it. No
-//! path contains the client's address, so the offsets survive a change of address.
+//! Each member of the group on a machine has its own file in the group's folder, and locks it. No path contains the
+//! client's address, so the offsets survive a change of address.
 //!
 //! | file | used by |
 //! |---|---|
@@ -37,7 +37,7 @@ pub(super) struct OffsetFile {
     path: PathBuf,
     lock: File,
     state: Mutex<State>,
-    /// Serialises writes. Concurrent writes could corrupt the file, or leave older offsets in it.
+    /// Serialises writes. Concurrent writes could damage the file, or leave older offsets in it.
     write_lock: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -47,8 +47,6 @@ struct State {
 }
 
 impl OffsetFile {
-    /// Locks and loads this member's file.
-    ///
     /// `starts_at_end` says that the consumer starts at the end of a queue for which it has no offset. If such a
     /// consumer has no file yet, it may copy the offsets of the most recently stopped member, so that a restart under a
     /// new name skips no messages.
@@ -84,8 +82,6 @@ impl OffsetFile {
             write_file(&inherited, read_file(&legacy_shared)?)?;
         }
         let (path, lock) = claim(folder, instance)?;
-        // Choose the file to load: this member's own, or else one to copy from. A missing `inherited.json` reads as
-        // empty.
         let source = if file_or_backup_exists(&path) {
             path.clone()
         } else if inherited.exists() || !starts_at_end {
@@ -264,7 +260,7 @@ fn backup_path(path: &Path) -> PathBuf {
     path.with_extension("json.bak")
 }
 
-/// Reads the offsets, from the backup if the file is missing or corrupt.
+/// Reads the offsets, from the backup if the file is missing or damaged.
 fn read_file(path: &Path) -> io::Result<BTreeMap<MessageQueue, i64>> {
     let mut last_error = None;
     for path in [path.to_owned(), backup_path(path)] {

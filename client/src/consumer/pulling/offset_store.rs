@@ -14,12 +14,10 @@ use crate::core::Core;
 use crate::error::{Error, Result};
 use crate::queue_offsets::commit_offset_request;
 
-/// Timeout of the requests that read or commit offsets.
 pub(crate) const OFFSET_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often an unanswered commit checks whether the master has changed.
 const MASTER_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Whether a commit waits until the broker has stored the offset.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum CommitKind {
     Confirmed,
@@ -55,7 +53,7 @@ impl OffsetStore {
         Ok(Self::File(file.await?))
     }
 
-    /// The stored offset, or `None` if there is none. A failed lookup is an error, never `None`.
+    /// A failed lookup is an error, never `None`.
     pub(super) async fn read(&self, queue: &MessageQueue) -> Result<Option<i64>> {
         match self {
             Self::Broker { core, group } => {

@@ -19,8 +19,7 @@ use crate::consumer::settings::MIN_PERIOD;
 use crate::consumer::status::ConsumerPart;
 use crate::error::Error;
 
-/// Consumes a queue until it starts to drain for a rebalance, seek or stop. A handler call in progress is not
-/// interrupted.
+/// Ends when the queue starts to drain. A handler call in progress is not interrupted.
 pub(super) async fn consume_in_order(queue: Arc<AssignedQueue>, handler: Arc<Handler>) {
     let Membership {
         settings,
@@ -28,7 +27,6 @@ pub(super) async fn consume_in_order(queue: Arc<AssignedQueue>, handler: Arc<Han
         health,
         ..
     } = &*queue.membership;
-    // While this is `Some`, the consumer's health reports a message that fails repeatedly.
     let mut stall_indicator = None;
     // The outer `None` means that the queue is draining, the inner one that its lock is lost.
     while let Some(Some(permit)) = queue
@@ -55,7 +53,6 @@ pub(super) async fn consume_in_order(queue: Arc<AssignedQueue>, handler: Arc<Han
             queue.finish([offset]);
             continue;
         }
-        // Retry the same message locally after a pause.
         delivery.record_local_failure();
         if delivery.local_retries >= STALLED_AFTER_FAILURES {
             let reason = format!(
@@ -92,8 +89,7 @@ async fn wait_until_ready(
     queue.wait_for_messages().await;
     loop {
         let permit = handler.acquire_permit().await;
-        // Proceed if this member holds the queue's lock at the broker (the lease), or needs none because the queue is
-        // not shared with the group.
+        // A queue that is not shared with the group has no lease, and needs none.
         if queue.lease.as_ref().is_none_or(Lease::is_owner) {
             return Some(permit);
         }

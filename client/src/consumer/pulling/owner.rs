@@ -1,15 +1,11 @@
-//! The task that manages one assigned queue: it locks the queue at the broker, reads its offset, consumes it, drains it
-//! (waits for the messages in progress), commits, and unlocks it. The next owner reads the offset only after it has the
-//! lock, so it does not get consumed messages again.
+//! The task that manages one assigned queue, `run_queue`: it locks the queue, reads its offset, consumes it, drains it,
+//! commits, and unlocks it. The next owner reads the offset only after it has the lock, so it does not get consumed
+//! messages again.
 //!
-//! A `QueueSlot` stands for the queue's assignment to this consumer. A `Lease` tracks the state of the lock. An
-//! `AssignedQueue` is the state of consuming the queue from one start offset; a seek replaces it within the same slot.
-//!
-//! `run_queue` is the task. It calls `acquire`, and then `consume_and_commit`, which calls `consume` for each
-//! `AssignedQueue`. Three cancellation tokens end the work step by step:
+//! Three cancellation tokens end the work step by step:
 //!
 //! 1. `slot.revoked`: a rebalance or a stop takes the queue away. This also cancels the next token.
-//! 2. `queue.draining`: fetching ends, and messages in progress get the *drain time* to finish. A seek begins here.
+//! 2. `queue.draining`: fetching ends, and messages in progress get the drain time to finish. A seek begins here.
 //! 3. `queue.cancelled`: handlers that still run are cancelled. A lost lock skips the drain, and leads straight here.
 
 use std::sync::Arc;
@@ -36,13 +32,11 @@ use crate::consumer::handler::{CANCEL_TIMEOUT, Handler};
 use crate::consumer::membership::Membership;
 use crate::error::Error;
 
-/// Pause after a failed lookup of the start offset.
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
-/// Runs the queue tasks of a consumer, and holds the state that they share.
 pub(super) struct QueueRunner {
     pub(super) membership: Arc<Membership>,
-    /// `None` if the application polls.
+    /// `None` if the consumer is polled.
     pub(super) handler: Option<Arc<Handler>>,
     pub(super) store: OffsetStore,
     pub(super) start_offsets: StartOffsets,
@@ -119,7 +113,6 @@ impl QueueRunner {
         }
     }
 
-    /// Waits for the queue's lock, and determines the start offset.
     async fn acquire(
         &self,
         slot: &QueueSlot,
@@ -146,8 +139,6 @@ impl QueueRunner {
             OffsetStore::File(file) => file.read(&slot.queue),
             OffsetStore::Broker { .. } => None,
         };
-        // `Continuity` detects a broker that has lost messages and reused their offsets. It needs a time at which the
-        // start offset was valid.
         let continuity = match file_entry {
             Some(entry) => Continuity::since(entry.offset, entry.written_ms),
             None => Continuity::from_now(core, &slot.queue, start.offset()),
@@ -155,11 +146,10 @@ impl QueueRunner {
         self.open(slot, start, continuity, lease)
     }
 
-    /// Waits for the queue's lock. An ordered consumer must not overlap with another owner, so it waits indefinitely.
-    /// For a concurrent consumer the lock only avoids duplicates, so it proceeds without the lock in two cases:
+    /// An ordered consumer must not overlap with another owner, so it waits indefinitely. For a concurrent consumer the
+    /// lock only avoids duplicates, so it proceeds without the lock in two cases:
     ///
-    /// - The broker grants no locks (as on a slave), and `HANDOVER_TIME`, the usual time for passing a lock on, is
-    ///   over.
+    /// - The broker grants no locks (as on a slave), and `HANDOVER_TIME` is over.
     /// - The broker does not say whether the holder is alive, and the holder has had time to drain and hand over.
     async fn wait_for_lock(&self, slot: &QueueSlot, mut lease: Lease, tokens: &mut StageTokens) {
         let Membership { core, settings, .. } = &*self.membership;
@@ -168,7 +158,6 @@ impl QueueRunner {
             let locked = || Error::QueueLocked {
                 queue: (*slot.queue).clone(),
             };
-            // `max_wait` is how long a concurrent consumer waits before it proceeds without the lock.
             let (error, max_wait) = match lease.next_state().await {
                 // A lock that is already lost again is handled by `consume`.
                 LockState::Held { .. } | LockState::Lost => return,
@@ -217,8 +206,7 @@ impl QueueRunner {
         )
     }
 
-    /// Consumes the queue until it is revoked or its lock is lost, and then makes the final commit. Each seek starts
-    /// another round of the loop, with a new `AssignedQueue`.
+    /// Each seek starts another round of the loop, with a new `AssignedQueue`.
     async fn consume_and_commit(
         &self,
         slot: &Arc<QueueSlot>,
@@ -234,12 +222,10 @@ impl QueueRunner {
             tokens.acquiring = None;
             self.changed.notify_one();
             let end = self.consume(slot, &queue).await;
-            // `close` freezes the offset to commit, and tells whether a seek has caused the drain. If not, the loop
-            // ends.
+            // `close` freezes the offset to commit, and tells whether a seek has caused the drain.
             let (EndReason::Drained, Phase::SeekingTo(offset)) = (&end, queue.close()) else {
                 break end;
             };
-            // A seek: forbid commits of the old offset, and reopen the queue at the new one.
             finalize_commits(&queue, Ok(())).await;
             // Handlers that block their threads must not overlap with those of the new offset.
             slot.revoked.run_until_cancelled(queue.tasks.wait()).await;
@@ -279,7 +265,6 @@ impl QueueRunner {
         }
     }
 
-    /// Runs the queue's fetch and handler tasks until it is drained or its lock is lost, and then cancels them.
     async fn consume(&self, slot: &Arc<QueueSlot>, queue: &Arc<AssignedQueue>) -> EndReason {
         let Membership {
             group, settings, ..
@@ -293,7 +278,6 @@ impl QueueRunner {
             }
         };
         let drained = async {
-            // Spawn the tasks when the consumer has started, unless the queue begins to drain first.
             if queue
                 .draining
                 .run_until_cancelled(self.started.cancelled())
@@ -349,7 +333,6 @@ impl QueueRunner {
         }
     }
 
-    /// Returns when the time allowed for a drain is over.
     async fn drain_timeout(&self, slot: &QueueSlot) {
         let Membership {
             settings, stopping, ..
@@ -366,9 +349,9 @@ impl QueueRunner {
         sleep(settings.drain()).await;
     }
 
-    /// Waits for the queue's tasks, which include its handlers. If the application polls instead, a rebalance also
-    /// waits until it has finished the messages that it holds. A seek or a stop does not, because the task that holds
-    /// them is usually the one that called `seek` or `stop`.
+    /// Waits for the queue's tasks, which include its handlers. In a polled consumer, a rebalance also waits until the
+    /// application has finished the messages that it holds. A seek or a stop does not, because the task that holds them
+    /// is usually the one that called `seek` or `stop`.
     async fn drain(&self, queue: &AssignedQueue) {
         queue.tasks.wait().await;
         let finished = async {

@@ -59,7 +59,7 @@ impl PollState {
         self.assignment.arrived().notify_waiters();
     }
 
-    /// Waits for messages, and returns up to `max` of one queue. Safe to cancel.
+    /// Returns up to `max` messages of one queue. Safe to cancel.
     pub(in crate::consumer) async fn next(&self, max: usize) -> Result<Batch> {
         let stopping = &self.assignment.membership().stopping;
         loop {
@@ -90,8 +90,8 @@ impl Poller {
         }
     }
 
-    /// Registers this poller, and takes any orphaned batches: adopts them if it was created after their drop, and
-    /// redelivers them otherwise. Call this before each poll and its automatic commit.
+    /// Adopts any orphans if this poller was created after their drop, and redelivers them otherwise. Call this before
+    /// each poll and its automatic commit.
     pub(in crate::consumer) fn begin_poll(&self) {
         let mut unfinished = self.polls.unfinished.lock();
         let own_batches = unfinished.entry(self.id).or_default();
@@ -121,7 +121,6 @@ impl Poller {
         Ok(messages)
     }
 
-    /// Marks this poller's messages as consumed.
     pub(in crate::consumer) fn finish_own(&self) {
         let batches = self
             .polls
@@ -132,9 +131,8 @@ impl Poller {
         batches.into_iter().flatten().for_each(finish);
     }
 
-    /// Marks this poller's messages as consumed. A clone that has never polled is taken for a control handle, and
-    /// finishes the messages of all others instead, provided that at most `max_others` live clones have polled.
-    /// `commit` sets no limit, and `shutdown` passes 1.
+    /// A clone that has never polled is taken for a control handle, and finishes the messages of all others instead,
+    /// provided that at most `max_others` live clones have polled. `commit` sets no limit, and `shutdown` passes 1.
     pub(in crate::consumer) fn finish_own_or_others(&self, max_others: usize) {
         self.finish_own();
         let mut unfinished = self.polls.unfinished.lock();

@@ -5,9 +5,8 @@
 //! `finish` marks them as consumed, or are offered again after `put_back`. The offset to commit (`committable`) never
 //! passes an unfinished message.
 //!
-//! Before a queue is given up, it is *drained*: nothing more is pulled or handed to the application, and the messages
-//! in progress may finish. The task that runs the queue then calls `close`. A seek takes the same path: `request_seek`
-//! starts the drain, `close` returns the requested offset, and the task creates a new `AssignedQueue` there.
+//! When the drain is over, the queue's task calls `close`. A seek takes the same path: `request_seek` starts the drain,
+//! `close` returns the requested offset, and the task creates a new `AssignedQueue` there.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -44,13 +43,10 @@ pub(super) enum Phase {
 
 struct State {
     phase: Phase,
-    /// All unfinished messages, whether or not they have been handed to the application.
     messages: ProcessQueue<Delivery>,
-    /// The buffered bytes, counted against the consumer's memory budget.
     charge: MemoryCharge,
 }
 
-/// The last commit sent to the offset store.
 pub(super) struct LastCommit {
     pub(super) offset: Option<i64>,
     pub(super) at: Instant,
@@ -60,22 +56,18 @@ pub(super) struct LastCommit {
 }
 
 pub(in crate::consumer) struct AssignedQueue {
-    /// The consumer's shared state: its group, settings, memory budget and health.
     pub(super) membership: Arc<Membership>,
     pub(in crate::consumer) queue: Arc<MessageQueue>,
-    /// The state of the queue's lock at the broker. `None` if the consumer does not share queues with its group.
+    /// `None` if the consumer does not share queues with its group.
     pub(super) lease: Option<Lease>,
-    /// Detects that the broker has lost messages and reused their offsets.
     pub(super) continuity: Continuity,
     state: Mutex<State>,
     /// Locked during a commit, so that an older offset never follows a newer one.
     pub(super) last_commit: tokio::sync::Mutex<LastCommit>,
     is_group_paused: AtomicBool,
-    /// Notified when there are messages to consume.
     messages_arrived: Notify,
     /// Notified when there may be room for a pull, or a drain may be complete.
     pub(super) room_freed: Notify,
-    /// Cancelled to start the drain.
     pub(super) draining: CancellationToken,
     /// Cancels all tasks of the queue, also running handlers.
     pub(super) cancelled: CancellationToken,
@@ -128,7 +120,6 @@ impl AssignedQueue {
             .spawn(self.cancelled.clone().run_until_cancelled_owned(task));
     }
 
-    /// Starts a task that is cancelled as soon as the drain begins.
     pub(super) fn spawn_until_draining(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.tasks
             .spawn(self.draining.clone().run_until_cancelled_owned(task));
@@ -145,7 +136,6 @@ impl AssignedQueue {
         read(&self.state.lock().messages)
     }
 
-    /// The offset that may be committed now.
     pub(in crate::consumer) fn committable(&self) -> i64 {
         self.with_buffer(ProcessQueue::committable_offset)
     }
@@ -155,7 +145,7 @@ impl AssignedQueue {
         self.with_buffer(|messages| messages.len() > messages.waiting_count())
     }
 
-    /// Adds pulled messages. The next pull starts at `next`.
+    /// The next pull starts at `next`.
     pub(super) fn put(&self, messages: Vec<Delivery>, next: i64) {
         let state = &mut *self.state.lock();
         if state.phase != Phase::Open {
@@ -183,19 +173,16 @@ impl AssignedQueue {
         self.messages_arrived.notify_one();
     }
 
-    /// Whether the application may get further messages.
     pub(super) fn may_deliver(&self) -> bool {
         !self.draining.is_cancelled() && !self.is_group_paused()
     }
 
-    /// Waits until the buffer has messages to hand out, and the group is not paused.
     pub(super) async fn wait_for_messages(&self) {
         while self.with_buffer(ProcessQueue::waiting_count) == 0 || self.is_group_paused() {
             self.messages_arrived.notified().await;
         }
     }
 
-    /// Hands out up to `max` messages.
     pub(super) fn take(&self, max: usize) -> Vec<Delivery> {
         let mut state = self.state.lock();
         // Checked under the lock, so that the drain sees every message that was handed out.
@@ -210,7 +197,6 @@ impl AssignedQueue {
             .collect()
     }
 
-    /// Returns messages to the buffer, to be handed out next.
     pub(super) fn put_back(&self, messages: Vec<Delivery>) {
         let messages = messages
             .into_iter()
@@ -220,7 +206,6 @@ impl AssignedQueue {
         self.room_freed.notify_one();
     }
 
-    /// Marks messages as consumed. This may allow a higher commit, and makes room for other messages.
     pub(in crate::consumer) fn finish(&self, offsets: impl IntoIterator<Item = i64>) {
         let state = &mut *self.state.lock();
         match &mut state.phase {
@@ -257,7 +242,7 @@ impl AssignedQueue {
         }
     }
 
-    /// Asks the queue's task to continue at `offset`. Returns false if the queue is closed or already seeking.
+    /// Returns false if the queue is closed or already seeking.
     pub(super) fn request_seek(&self, offset: i64) -> bool {
         let mut state = self.state.lock();
         let is_open = state.phase == Phase::Open;

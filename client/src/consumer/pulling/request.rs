@@ -1,10 +1,8 @@
-//! Sends one pull request (`PullAPIWrapper` of RocketMQ 4.9.8). If the subscription has a WebAssembly filter (in
-//! RocketMQ's terms, a class filter), the pull goes to a filter server, which runs the filter beside the broker.
-//! Otherwise it goes to the master or a slave.
+//! Sends one pull request (`PullAPIWrapper` of RocketMQ 4.9.8): to a filter server if the subscription has a
+//! WebAssembly filter, and otherwise to the master or a slave.
 //!
-//! A pull is a long poll: the server may hold it unanswered for the *hold time*, so silence does not show that the
-//! server hangs. The consumer's `liveness` monitor finds that out by sending a silent server small *probe* requests. If
-//! a probe fails and the route has an alternative server, the pull ends with `TryAgain`, and the next one goes there.
+//! If the liveness monitor finds the server unresponsive and the route has an alternative, the pull ends with
+//! `TryAgain`, and the next one goes there.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,9 +44,7 @@ pub(super) struct Pull<'a> {
     pub(super) subscription: Option<&'a Arc<Subscription>>,
     /// The id of the master or slave that the last answer suggested pulling from.
     pub(super) broker_id: i64,
-    /// Whether the application polls for messages, instead of having a handler.
     pub(super) is_polled: bool,
-    /// Reports whether pulls for this queue are working, for the consumer's status.
     pub(super) indicator: &'a HealthIndicator,
     pub(super) filter_servers: &'a FilterServers,
 }
@@ -59,7 +55,6 @@ struct PullTarget<'r> {
 }
 
 impl Pull<'_> {
-    /// The consumer's shared state as a member of its group.
     fn membership(&self) -> &Membership {
         &self.queue.membership
     }
@@ -73,15 +68,13 @@ impl Pull<'_> {
             .is_some_and(|subscription| subscription.is_class_filter())
     }
 
-    /// Sends the pull as a long poll.
     pub(super) async fn send(&self) -> Result<PullOutcome> {
         let core = &self.membership().core;
         let route = core.route(self.topic()).await?;
         let broker = self
             .choose_broker(&route)
             .ok_or_else(|| Error::broker_not_found(&self.queue.queue.broker_name))?;
-        // After a failover, the new master may lack messages that were already pulled, and reuse their offsets for
-        // other messages. In that case `verify_continuity` rewinds the queue and returns false.
+        // `verify_continuity` rewinds the queue if the master has lost messages that were already pulled.
         if !broker.is_slave && !self.queue.verify_continuity(broker.addr).await? {
             return Ok(PullOutcome::TryAgain);
         }
@@ -125,8 +118,7 @@ impl Pull<'_> {
         }
     }
 
-    /// Chooses among the queue's master (id 0) and slaves: the broker that the last answer suggested, or another if
-    /// that one is unresponsive.
+    /// Prefers the broker that the last answer suggested, unless it is unresponsive.
     fn choose_broker<'r>(&self, route: &'r Route) -> Option<PullTarget<'r>> {
         let liveness = &self.membership().liveness;
         let addrs = route.broker(&self.queue.queue.broker_name)?;
@@ -158,7 +150,7 @@ impl Pull<'_> {
             && !has_uploaded_filter
             && committable > 0
             && self.queue.lease.as_ref().is_some_and(Lease::is_owner);
-        // A polling consumer sends its filter with each pull. Otherwise the server uses the filter registered earlier.
+        // A polled consumer sends its filter with each pull. Otherwise the server uses the filter registered earlier.
         let send_expression = self.is_polled && !has_uploaded_filter;
         let header = PullMessageRequest {
             consumer_group: group,
@@ -202,8 +194,6 @@ impl Pull<'_> {
             .is_some_and(|route| predicate(&route))
     }
 
-    /// Sends the request to `addr`. If that server hangs and `has_alternative` finds another in the current route,
-    /// returns `TryAgain`.
     async fn call(
         &self,
         addr: &str,
@@ -231,7 +221,6 @@ impl Pull<'_> {
         }
     }
 
-    /// The filter servers of a broker that are not known to hang.
     fn live_filter_servers(&self, route: &Route, broker: &str) -> Vec<String> {
         let servers = route.filter_servers(broker).iter();
         servers
@@ -240,7 +229,7 @@ impl Pull<'_> {
             .collect()
     }
 
-    /// Pulls through one of the broker's filter servers, and uploads the filter if that server asks for it.
+    /// Also uploads the filter if the server asks for it.
     async fn pull_through_filter_server(
         &self,
         route: &Route,
@@ -279,7 +268,6 @@ impl Pull<'_> {
                 Err(error) => Err(error),
             };
         }
-        // Later pulls avoid a server that has failed.
         match &pulled {
             Err(
                 Error::Call(_)

@@ -1,7 +1,6 @@
 //! Arranges the retry or dead-lettering of messages that a consumer has failed to process (`DefaultMQPushConsumerImpl`
 //! of RocketMQ 4.9.8). There are two ways. A *send-back* request asks the broker to requeue its stored record.
-//! Otherwise the client sends a *copy* to the group's retry topic. A delay *level* is an index into the broker's fixed
-//! list of delays.
+//! Otherwise the client sends a *copy* to the group's retry topic.
 
 use std::time::Duration;
 
@@ -21,9 +20,7 @@ use crate::producer::Outgoing;
 use crate::timers::ms_text;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// Default for the number of deliveries after which a message becomes a dead letter.
 const DEFAULT_RETRIES: i32 = 16;
-/// First delay level of retries.
 const FIRST_RETRY_LEVEL: i32 = 3;
 
 pub(super) struct SendBack<'a> {
@@ -65,8 +62,8 @@ impl<'a> SendBack<'a> {
             .await
     }
 
-    /// Makes a message a dead letter. The broker's record does not count retries made within this process. So if there
-    /// were any, this sends a copy with the true count, and falls back to a send-back only if that fails.
+    /// The broker's record does not count retries made within this process. So if there were any, this sends a copy
+    /// with the true count, and falls back to a send-back only if that fails.
     pub(super) async fn dead_letter(&self, delivery: &Delivery) -> Result<()> {
         if delivery.local_retries > 0 && self.send_dead_letter(delivery).await.is_ok() {
             return Ok(());
@@ -74,7 +71,6 @@ impl<'a> SendBack<'a> {
         self.retry_at_level(delivery, -1).await
     }
 
-    /// Has a message delivered again after a time, or makes it a dead letter if it has had its last attempt.
     pub(super) async fn retry_after(&self, delivery: &Delivery, delay: Duration) -> Result<()> {
         if delivery.attempts() >= self.max_retries {
             return self.retry_at_level(delivery, -1).await;
@@ -84,7 +80,7 @@ impl<'a> SendBack<'a> {
             .await
     }
 
-    /// Asks the broker to requeue its stored record, which is identified by its commit-log offset.
+    /// The request identifies the record by its commit-log offset.
     async fn request_send_back(&self, delivery: &Delivery, level: i32) -> Result<()> {
         let queue = delivery.queue();
         let addr = if queue.broker_name.is_empty() {
@@ -110,7 +106,6 @@ impl<'a> SendBack<'a> {
         self.core.call(&addr, request, TIMEOUT).await.map(drop)
     }
 
-    /// Sends a copy that is delivered after the delay in this property.
     async fn send_retry(&self, delivery: &Delivery, delay_property: (&str, String)) -> Result<()> {
         // The copy's attempt count already includes this failure, so raise the limit by one, or the broker would
         // dead-letter it one attempt early.
@@ -133,7 +128,7 @@ impl<'a> SendBack<'a> {
         delay_property: Option<(&str, String)>,
     ) -> Result<()> {
         let record = delivery.record();
-        // Copy the properties, replacing those that controlled the previous delivery.
+        // The copy leaves out the properties that controlled the previous delivery.
         let excluded = [
             property::TRAN_MSG,
             property::DELAY,

@@ -1,8 +1,4 @@
-//! `QueueSlot`: the control state of a message queue, from the rebalance that assigns it to this consumer until the
-//! consumer releases it.
-//!
-//! The pulled messages are buffered in an `AssignedQueue`, which is created only when consuming can start, and is
-//! replaced by a seek. The slot holds the state that must outlive it.
+//! `QueueSlot`: the control state of an assigned queue, which must outlive a seek.
 
 use std::sync::Arc;
 
@@ -17,18 +13,15 @@ use crate::consumer::status::ConsumerPart;
 
 pub(super) struct QueueSlot {
     pub(super) queue: Arc<MessageQueue>,
-    /// The queue's message buffer. `None` while the consumer waits for the broker's lock on the queue, or for its start
-    /// offset.
+    /// `None` until the queue is acquired.
     pub(super) owned: watch::Sender<Option<Arc<AssignedQueue>>>,
     pub(super) paused: watch::Sender<bool>,
     /// Cancelled when a rebalance takes the queue away, or the consumer stops.
     pub(super) revoked: CancellationToken,
-    /// Reports this queue's problems in the consumer's health status.
     pub(super) indicator: HealthIndicator,
 }
 
 impl QueueSlot {
-    /// Creates the slot of a newly assigned queue. `membership` is the state that all queues of the consumer share.
     pub(super) fn new(membership: &Membership, queue: MessageQueue) -> Arc<Self> {
         Arc::new(Self {
             owned: watch::Sender::new(None),

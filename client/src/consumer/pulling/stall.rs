@@ -1,6 +1,5 @@
-//! Reports a problem in a consumer's health status when one of its queues is stalled: the application does not finish
-//! the queue's oldest message, so the consumer offset cannot advance. The report comes after `STALLED_AFTER`, or sooner
-//! if that message blocks all later ones.
+//! Reports a queue as stalled if the application does not finish its oldest message. The report comes after
+//! `STALLED_AFTER`, or sooner if that message blocks all later ones.
 
 use std::time::Duration;
 
@@ -11,12 +10,11 @@ use crate::consumer::health::STALLED_AFTER;
 use crate::consumer::status::ConsumerPart;
 use crate::error::Error;
 
-/// How often the oldest unfinished message is checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The shorter interval used once a stall is reported, so that the report is cleared promptly.
 const STALLED_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Monitors one queue, and never returns. `is_polled` says that the application polls instead of having a handler.
+/// Never returns.
 pub(super) async fn report_stalls(queue: &AssignedQueue, is_polled: bool) {
     let oldest_unfinished_offset = || queue.has_in_flight().then(|| queue.committable());
     loop {
@@ -25,7 +23,6 @@ pub(super) async fn report_stalls(queue: &AssignedQueue, is_polled: bool) {
             continue;
         };
         let since = Instant::now();
-        // Watch this message until it is finished. A reported stall is cleared when its health indicator is dropped.
         let mut stall_indicator = None;
         loop {
             sleep(if stall_indicator.is_some() {
@@ -61,7 +58,6 @@ pub(super) async fn report_stalls(queue: &AssignedQueue, is_polled: bool) {
 
 /// Whether the queue's buffer has no more messages for the application, and no room to pull more.
 fn is_blocked(queue: &AssignedQueue) -> bool {
-    // `membership` is the state that all queues of this consumer share, including their memory budget.
     let membership = &queue.membership;
     queue.with_buffer(|messages| {
         let is_full = messages.is_full(&membership.settings.limits)

@@ -29,7 +29,7 @@ use crate::core::Core;
 use crate::error::Result;
 use crate::queue_offsets::OffsetSource;
 
-/// Timeout of the offset lookups. It limits how long an unresponsive broker delays consumption from the other brokers.
+/// This limits how long an unresponsive broker delays consumption from the other brokers.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// If a queue's end offset is unavailable, the consumer starts at the subscription time minus this margin for a slow
 /// broker clock.
@@ -50,7 +50,6 @@ impl StartOffset {
     }
 }
 
-/// Where to start if no offset is stored.
 #[derive(Clone, Copy)]
 enum Fallback {
     Offset(i64),
@@ -63,7 +62,6 @@ enum Fallback {
 pub(super) struct StartOffsets {
     membership: Arc<Membership>,
     store: OffsetStore,
-    /// By topic: ensures that the fallbacks are recorded only once.
     recorded_topics: Mutex<HashMap<String, Arc<OnceCell<()>>>>,
     /// A queue with neither a stored offset nor an entry here is read from its beginning: it was added later, or its
     /// broker has lost an offset that this consumer had seen.
@@ -80,7 +78,6 @@ impl StartOffsets {
         }
     }
 
-    /// Records the fallbacks for a topic's current queues. Only the first call for a topic has an effect.
     pub(super) async fn record_fallbacks_once(&self, topic: &str) {
         let once = self
             .recorded_topics
@@ -144,7 +141,7 @@ impl StartOffsets {
         }
     }
 
-    /// Determines a queue's start offset, and discards its fallback, which applies only once.
+    /// Also discards the queue's fallback, which applies only once.
     pub(super) async fn resolve(&self, queue: &MessageQueue) -> Result<StartOffset> {
         // Fetch the route and record the fallbacks, in case the application has assigned a queue of a new topic. Record
         // even if the lookup fails, so that a topic that appears later is read from its beginning.
@@ -199,7 +196,6 @@ impl StartOffsets {
         Ok(())
     }
 
-    /// Chooses between the offset that the store returned and the queue's fallback. The first matching rule wins.
     async fn choose(&self, queue: &MessageQueue, stored: Option<i64>) -> Result<StartOffset> {
         let fallback = self.fallbacks.lock().get(queue).copied();
         Ok(match (stored, fallback) {
@@ -255,7 +251,6 @@ async fn is_at_added_broker(core: &Arc<Core>, group: &str, queue: &MessageQueue)
         .filter(|(broker, _)| *broker != queue.broker_name)
     {
         let consumed_earlier = async {
-            // Find the queue at the other broker whose last consumed message is the newest.
             let stats = admin
                 .consume_stats_at(addr, group, Some(&queue.topic))
                 .await

@@ -1,8 +1,5 @@
-//! The dispatch loop of a push consumer in receive mode (RocketMQ's POP). It requests as many messages as there are
-//! free handlers, and *settles* each message by the handler's outcome: acknowledges, retries or rejects it.
-//!
-//! Each handler call holds a *permit*, which limits concurrency. The `Inbox` fetches the messages, and a `Taken` is a
-//! received message that is not settled yet.
+//! The dispatch loop of a push consumer in receive mode. It requests as many messages as there are free handlers, and
+//! settles each by its handler's outcome.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,7 +34,6 @@ pub(in crate::consumer) async fn handle_each(inbox: Arc<Inbox>, handler: Arc<Han
     let _running = inbox.handlers.token();
     let mut suspended = suspended.subscribe();
     loop {
-        // Request messages only when a handler is free, the memory budget has room, and the consumer is not suspended.
         drop(handler.acquire_permit().await);
         budget.wait_for_room().await;
         _ = suspended.wait_for(|is_suspended| !is_suspended).await;
@@ -66,7 +62,6 @@ pub(in crate::consumer) async fn handle_each(inbox: Arc<Inbox>, handler: Arc<Han
     }
 }
 
-/// Calls the handler with one batch, and settles its messages.
 async fn handle(
     settler: Arc<Settler>,
     handler: Arc<Handler>,
@@ -98,8 +93,7 @@ async fn handle(
     }
 }
 
-/// Sends a message's outcome to its broker. If that fails for good, the message will be redelivered, and the
-/// application is told so with a "lost commit" error.
+/// If settling fails for good, the message will be redelivered, which is reported as a lost commit.
 async fn settle(membership: &Membership, message: &Taken, outcome: Outcome) {
     loop {
         let settled = match outcome {

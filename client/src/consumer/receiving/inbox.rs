@@ -1,10 +1,8 @@
-//! Fetches messages for a consumer in receive mode (RocketMQ's POP). A *source* is one topic at one broker, and has at
-//! most one request in flight.
+//! Fetches a consumer's messages from all its sources, each of which has at most one request in flight.
 //!
 //! `receive` starts a long poll at every source, and returns with the first messages that arrive. The other polls keep
 //! running, and may bring messages for which no call is waiting. The broker hides those from the whole group for their
-//! invisible time (visibility timeout). So they are buffered only briefly for the next call, and then *given back*:
-//! made visible again at the broker.
+//! invisible time. So they are buffered only briefly for the next call, and then given back.
 //!
 //! The consumer uses its `Inbox` in this order:
 //!
@@ -35,7 +33,6 @@ use crate::consumer::status::ConsumerState;
 use crate::error::{Error, Result};
 use crate::time_limits::FOREVER;
 
-/// Pause after a failed request.
 const ERROR_BACKOFF: Duration = Duration::from_millis(500);
 /// How often failing topics and sources are retried in the background.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -49,7 +46,6 @@ const MAX_BUFFER_TIME: Duration = Duration::from_millis(100);
 const HEAD_START: Duration = Duration::from_millis(100);
 
 pub(in crate::consumer) struct Inbox {
-    /// Acknowledges, retries and gives back the received messages.
     pub(super) settler: Arc<Settler>,
     receiving: ReceiveSettings,
     state: Mutex<State>,
@@ -71,7 +67,6 @@ struct State {
 struct SourceEntry {
     source: Arc<MessageSource>,
     activity: Activity,
-    /// When messages were last requested from this source.
     last_fetch: Option<Instant>,
     /// A non-transient error, to be returned by the next `receive`.
     error: Option<Error>,
@@ -88,7 +83,6 @@ enum Activity {
 }
 
 struct BufferedMessage {
-    /// A received message with its receipt handle.
     message: Taken,
     arrived_at: Instant,
 }
@@ -132,7 +126,6 @@ impl Inbox {
         if timeout(ANSWER_TIMEOUT, all_tried).await.is_ok() {
             return;
         }
-        // Timed out: make both future and existing sources start at the beginning.
         let topics = self.membership().topics();
         let state = &mut *self.state.lock();
         state
@@ -143,7 +136,7 @@ impl Inbox {
         }
     }
 
-    /// Keeps the sources in line with subscriptions and routes, and their health reports up to date. Never returns.
+    /// Never returns.
     pub(in crate::consumer) async fn follow_routes(self: Arc<Self>) {
         let Membership { core, changed, .. } = self.membership();
         loop {
@@ -170,7 +163,6 @@ impl Inbox {
         }
     }
 
-    /// Rebuilds the sources from the cached routes: keeps those that still exist, adds new ones and drops the rest.
     fn update_sources(self: &Arc<Self>, topics: &[SubscribedTopic]) {
         let Membership { core, settings, .. } = self.membership();
         let state = &mut *self.state.lock();
@@ -241,8 +233,6 @@ impl Inbox {
                 return Err(Error::Closed);
             }
             let now = Instant::now();
-            // Return buffered messages or a pending error if there are any. Otherwise start long polls at the idle
-            // sources.
             let wake_at = {
                 let state = &mut *self.state.lock();
                 let messages = self.take_buffered(state, max, now);
@@ -299,8 +289,6 @@ impl Inbox {
             .collect()
     }
 
-    /// The result of a `receive` that got no messages: an error if the whole consumer is failing, otherwise an empty
-    /// list.
     fn empty_result(&self) -> Result<Vec<Taken>> {
         let status = self.membership().status();
         match status.problems.into_iter().next() {
@@ -309,8 +297,6 @@ impl Inbox {
         }
     }
 
-    /// If nothing is buffered, polls the next source whose messages were given back, and waits up to `HEAD_START` for
-    /// an answer.
     async fn give_head_start(self: &Arc<Self>, max: usize) {
         let changed = self.state_changed.notified();
         {
@@ -354,7 +340,6 @@ impl Inbox {
         );
     }
 
-    /// The task of one request: buffers the answer's messages, and later gives back those that no call has taken.
     async fn fetch(self: Arc<Self>, source: Arc<MessageSource>, kind: FetchKind) {
         let answer = match Box::pin(source.fetch(kind)).await {
             Ok(answer) => answer,
@@ -376,8 +361,6 @@ impl Inbox {
             entry.activity = Activity::Idle;
             entry.error = None;
         });
-        // Skipped messages (wrong tag, unreadable, or over the memory budget) never reach the application, and are
-        // acknowledged or returned here.
         tokio::join!(source.settle_skipped(answer.skipped), async {
             if has_messages {
                 self.give_back_later(arrived_at).await;
@@ -488,7 +471,6 @@ impl Inbox {
         )
     }
 
-    /// During a stop: waits for the handlers, and cancels those that take too long.
     pub(in crate::consumer) async fn wait_until_drained(&self) {
         let Membership {
             group, settings, ..
@@ -504,7 +486,6 @@ impl Inbox {
                 "messages are still being processed after the drain time of {time:?}; they are delivered again"
             );
         }
-        // Cancel the remaining handlers, and allow time for acknowledgements that are in flight.
         self.settler.drained.cancel();
         _ = timeout(
             CANCEL_TIMEOUT + self.membership().core.settings.request_timeout,
@@ -513,7 +494,7 @@ impl Inbox {
         .await;
     }
 
-    /// After the member has left: waits until its requests have ended and their messages are given back.
+    /// Call this after the member has left its group.
     pub(in crate::consumer) async fn wait_until_handed_over(&self) {
         self.requests.close();
         _ = timeout(

@@ -1,13 +1,12 @@
-//! Receive mode (RocketMQ's POP): a consumer owns no queues, and the broker hides each delivered message until it is
-//! acknowledged or its invisible time expires.
+//! Receive mode. Begin reading at `inbox`, which passes the messages of all sources to the waiting callers.
 //!
-//! - `source` fetches messages from one broker.
-//! - `inbox` passes the fetched messages to waiting callers.
-//! - `taken` defines `Taken`, a delivered message as the application sees it.
-//! - `receipt` acknowledges, retries or rejects a message.
-//! - `handle_each` drives these steps for a push consumer.
-//! - `unsettled` tracks the messages that are neither acknowledged nor rejected yet.
-//! - `stall` reports stuck messages.
+//! Terms of this folder:
+//!
+//! - A *source* is one topic at one broker.
+//! - A *receipt* identifies one delivery of a message, and a `Taken` is a message with its receipt.
+//! - To *settle* a message is to acknowledge, retry or reject it, or to give it back.
+//! - To *give back* a message that the application has not seen is to make it visible again at once. The delivery then
+//!   does not count as an attempt.
 
 mod handle_each;
 mod inbox;

@@ -1,8 +1,4 @@
-//! Reports the outcome of delivered messages to the broker in receive mode (RocketMQ's POP). In that mode the broker
-//! hides a delivered message for some time, and redelivers it unless it is acknowledged.
-//!
-//! A `Receipt` identifies a delivery. With it, the `Settler` *settles* the message (acknowledges, retries, rejects or
-//! gives it back), or extends the time for which it is hidden.
+//! Settles messages at their brokers, and extends their invisible time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,8 +28,7 @@ use crate::timers::ms_text;
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 
-/// Identifies one delivery of a message. The field order makes receipts that fit into one `BatchAck` sort next to each
-/// other.
+/// The field order makes receipts that fit into one `BatchAck` sort next to each other.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Receipt {
     pub(super) queue: Arc<MessageQueue>,
@@ -46,8 +41,6 @@ pub(super) struct Receipt {
 }
 
 impl Receipt {
-    /// Whether one `BatchAck` can cover both receipts. They must come from the same queue and the same POP answer, and
-    /// their offsets must lie in the same aligned block of `BatchAck::SPAN`.
     fn fits_same_batch_ack(&self, other: &Self) -> bool {
         self.queue == other.queue
             && self.pop_time == other.pop_time
@@ -59,25 +52,19 @@ impl Receipt {
 /// What to do with a delivered message, other than acknowledging it.
 #[derive(Clone, Copy)]
 pub(super) enum VisibilityChange {
-    /// Keep the message hidden for this time.
     Extend(Duration),
     /// Redeliver after the delay of the group's retry policy.
     Retry,
     RetryAfter(Duration),
-    /// Make the message a dead letter.
     Reject,
-    /// Make the message visible again at once. The application has not seen it, so the delivery does not count as an
-    /// attempt.
     GiveBack,
 }
 
-/// Settles the messages of one consumer, and tracks those that are outstanding.
 pub(super) struct Settler {
-    /// The consumer's group name, settings, stats and client.
     pub(super) membership: Arc<Membership>,
     /// How many received messages this consumer or the application still holds.
     pub(super) held: AtomicUsize,
-    /// The messages that are neither acknowledged nor rejected, tracked to detect stalled queues.
+    /// These messages are tracked to detect stalled queues.
     pub(super) unsettled: Mutex<UnsettledMessages>,
     /// Cancelled when a stopping consumer has finished waiting for its handlers. From then on no request is retried,
     /// and no handler runs.
@@ -85,7 +72,7 @@ pub(super) struct Settler {
 }
 
 impl Settler {
-    /// Acknowledges messages, with one request for each broker.
+    /// Sends one request to each broker.
     pub(super) async fn acknowledge(&self, mut receipts: Vec<&Receipt>) -> Result<()> {
         for receipt in &receipts {
             self.unsettled.lock().forget(&receipt.queue, receipt.offset);
@@ -131,17 +118,13 @@ impl Settler {
             }));
         }
         let results = join_all(requests).await;
-        // Return the first error. That error may say that its request was never sent, although a request to another
-        // broker took effect. `track` then wraps it in `Error::Interrupted`, so that the caller does not assume that
-        // nothing was acknowledged.
         let mut effects = SideEffects::from_results(&results);
         results
             .into_iter()
             .try_for_each(|result| effects.track(result))
     }
 
-    /// Changes when, or whether, the broker redelivers a message. A retry or a rejection needs the `delivery`, because it
-    /// may make a dead letter.
+    /// A retry or a rejection needs the `delivery`, because it may make a dead letter.
     pub(super) async fn change(
         &self,
         receipt: &Receipt,
@@ -230,12 +213,11 @@ impl Settler {
         }
     }
 
-    /// Sends a request to the broker's master, retrying transient errors for up to `FAILOVER_TIMEOUT`. Fails with
-    /// `StaleReceipt` if a receipt does not belong to its message's current delivery.
+    /// Retries transient errors for up to `FAILOVER_TIMEOUT`. Fails with `StaleReceipt` if a receipt does not belong to
+    /// its message's current delivery.
     async fn send(&self, topic: &str, broker_name: &str, request: Command) -> Result<Command> {
         let core = &self.membership.core;
         let started = Instant::now();
-        // Remembers whether an earlier attempt may have taken effect, so that the final error can say so.
         let mut effects = SideEffects::None;
         loop {
             let attempt = async {
@@ -278,7 +260,6 @@ fn has_ended_message(answer: &Command) -> bool {
         .is_ok_and(|header: PopMessageResponse<'_>| header.pop_time == 0)
 }
 
-/// Whether an error may clear up without intervention.
 pub(super) fn is_transient(error: &Error) -> bool {
     if let Error::Interrupted { source } = error {
         return is_transient(source);

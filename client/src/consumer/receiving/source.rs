@@ -1,6 +1,4 @@
-//! `MessageSource`: one topic at one broker, for a consumer in receive mode (RocketMQ's POP). It sends `POP_MESSAGE`
-//! requests and decodes the answers. The broker hides each returned message until it is acknowledged or its invisible
-//! time expires. A `Receipt` identifies one such delivery, and `Taken` is a message with its receipt.
+//! Sends the `POP_MESSAGE` requests of one source, and decodes the answers.
 //!
 //! With `StartFrom::End`, a new group skips old messages, but must get all that are sent after the consumer has
 //! started. So the first `fetch` looks up the queues' end offsets and passes them to the broker. If that lookup fails
@@ -57,7 +55,6 @@ pub(super) enum FetchKind {
 pub(super) struct MessageSource {
     pub(super) key: SourceKey,
     pub(super) health: HealthIndicator,
-    /// Acknowledges, retries and gives back messages. Also holds the consumer's shared state.
     settler: Arc<Settler>,
     receiving: ReceiveSettings,
     /// Whether a new group may still start at the queues' ends. Cleared by the first lookup of the ends, or by
@@ -106,9 +103,8 @@ impl MessageSource {
         })
     }
 
-    /// Makes a new group read from the beginning. Called when the consumer's startup returns before this source has
-    /// looked up the queues' ends. The application may then begin to send, and a later lookup would skip those
-    /// messages.
+    /// Makes a new group read from the beginning. Call this if the consumer's start returns before this source has
+    /// looked up the queues' ends.
     pub(super) fn cancel_start_at_end(&self) {
         self.begins_at_end.store(false, Ordering::Relaxed);
     }
@@ -141,15 +137,14 @@ impl MessageSource {
         Ok((is_in_time && !ends.is_empty()).then(|| ends.join(",")))
     }
 
-    /// Sends one request. Stopping the consumer does not cancel the request, because the messages of a discarded answer
-    /// would stay hidden. Instead, the broker ends it when this member leaves the group.
+    /// Stopping the consumer does not cancel the request, because the messages of a discarded answer would stay hidden.
+    /// Instead, the broker ends it when this member leaves the group.
     pub(super) async fn fetch(&self, kind: FetchKind) -> Result<FetchedMessages> {
         let membership = &*self.settler.membership;
         let Membership { core, stopping, .. } = membership;
         let SourceKey { topic, broker_name } = &self.key;
         let ends = self.ends_at_start().await?;
         let addr = core.master(topic, broker_name).await?;
-        // Send nothing if the topic was unsubscribed, or the consumer began to stop, during the lookups.
         let Some(subscription) = membership
             .subscription(topic)
             .filter(|_| !stopping.is_cancelled())
@@ -198,9 +193,7 @@ impl MessageSource {
             hold: poll_time,
             indicator: &self.health,
         };
-        // A long poll is silent both when there are no messages and when the broker hangs, so `liveness` probes the
-        // broker meanwhile. If the broker is unresponsive and `may_give_up` holds, `call` abandons the poll and returns
-        // `None`.
+        // `call` abandons the poll if the broker is unresponsive and `may_give_up` returns true.
         let may_give_up = || {
             stopping.is_cancelled()
                 || core
@@ -232,7 +225,6 @@ impl MessageSource {
         Ok(unpacked)
     }
 
-    /// Decodes an answer into the messages for the application and those to skip.
     fn unpack(
         &self,
         addr: &str,
@@ -263,7 +255,6 @@ impl MessageSource {
             let receipt = Receipt {
                 queue: queue.clone(),
                 pop_time: header.pop_time,
-                // A check value that the broker wants back with the acknowledgement.
                 checksum: header.revive_qid,
                 offset: record.queue_offset(),
             };
@@ -277,7 +268,6 @@ impl MessageSource {
                 unpacked.skipped.push(SkippedMessage::OverBudget(receipt));
             } else {
                 let body = Delivery::decompressed_body(&core.settings, &record);
-                // The zeros are the queue's minimum and maximum offsets, which a POP answer does not have.
                 let with_body =
                     |body| Delivery::with_body(&core.settings, record, body, Some(queue), 0, 0);
                 match body {
@@ -300,7 +290,6 @@ impl MessageSource {
         Ok(unpacked)
     }
 
-    /// Acknowledges, retries or gives back the messages that the application does not get.
     pub(super) async fn settle_skipped(&self, skipped: Vec<SkippedMessage>) {
         let requests = skipped.into_iter().map(|message| async move {
             match message {

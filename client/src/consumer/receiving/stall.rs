@@ -1,11 +1,8 @@
-//! Reports stalled queues in the health status of a consumer in receive mode (RocketMQ's POP), where the application
-//! acknowledges each message separately. A queue is stalled if the application leaves a message unacknowledged for too
-//! long, or if a message keeps failing while ordered delivery makes later messages wait.
+//! Reports the stalled queues of a consumer in receive mode.
 //!
-//! The consumer's own records yield only *suspects*. Once the application no longer holds a message, another member or
-//! an operator may have acknowledged or skipped it. Ordered delivery may also be set for the group at the broker. So
-//! each check asks the suspects' brokers for the oldest unacknowledged offset of each queue and for that setting, and
-//! `find_stall` then decides.
+//! The consumer's own records, in `unsettled`, yield only suspects. Ordered delivery may also be set for the group at
+//! the broker. So each check asks the suspects' brokers for that setting, and for the oldest unacknowledged offset of
+//! each queue.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,17 +25,14 @@ use crate::error::{Error, Result};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The group's progress and ordering setting at one broker.
 #[derive(Default)]
 struct GroupAtBroker {
     queues: Vec<ReceivedQueue>,
     is_ordered: bool,
 }
 
-/// Checks for stalls periodically, and never returns. Brokers are queried only while a message is overdue or keeps
-/// failing.
+/// Never returns. Brokers are queried only while a message is overdue or keeps failing.
 pub(in crate::consumer) async fn report_stalls(inbox: Arc<Inbox>) {
-    // `membership` is the consumer's shared state: its group, settings and health.
     let (membership, unacknowledged) = (inbox.membership(), &inbox.settler.unsettled);
     let asks_for_order = membership
         .settings
@@ -58,8 +52,8 @@ pub(in crate::consumer) async fn report_stalls(inbox: Arc<Inbox>) {
             (broker, group)
         });
         let group_by_broker = BTreeMap::from_iter(join_all(answers).await);
-        // A health indicator is a guard: its stall is reported until it is dropped. Queues that are still stalled take
-        // theirs over from `previous`; the rest are dropped at the end of this iteration.
+        // Queues that are still stalled take their indicators over from `previous`. The rest are dropped at the end of
+        // this round.
         let mut previous = std::mem::take(&mut indicators);
         for queue in suspects {
             let group = &group_by_broker[&queue.broker_name];

@@ -1,5 +1,4 @@
-//! [`Taken`]: a message delivered in receive mode (RocketMQ's POP), with the methods that acknowledge, retry or reject
-//! it.
+//! [`Taken`]: a message delivered in receive mode.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -11,18 +10,16 @@ use crate::Delivery;
 use crate::consumer::budget::MemoryCharge;
 use crate::error::Result;
 
-/// A message from a [`Receiver`](crate::Receiver). The broker hides it from the group for its *invisible time*, and
-/// then redelivers it unless it was acknowledged.
+/// A message from a [`Receiver`](crate::Receiver). The broker hides it from the group for its invisible time, and then
+/// redelivers it unless it was acknowledged.
 ///
 /// Each method returns when the broker has made the change durable, and retries for up to 30 s during a failover. It
 /// fails with [`Error::StaleReceipt`](crate::Error::StaleReceipt) if the message has been redelivered meanwhile.
 #[must_use = "a message that is not acknowledged is delivered again"]
 pub struct Taken {
-    /// Sends the consumer's acknowledgements and retries to the brokers, and tracks its outstanding messages.
     settler: Arc<Settler>,
     delivery: Delivery,
     receipt: Receipt,
-    /// Counts the body against the consumer's memory budget.
     _charge: MemoryCharge,
 }
 

@@ -1,14 +1,10 @@
-//! Tracks the messages that a consumer in receive mode (RocketMQ's POP) has received but neither acknowledged nor
-//! rejected, in order to detect stalled queues. A queue is stalled if the application has not finished a message within
-//! `STALLED_AFTER`, or if the queue is ordered and a message keeps failing.
+//! Tracks the messages that a consumer has received but neither acknowledged nor rejected. A queue is stalled if the
+//! application has not finished such a message within `STALLED_AFTER`, or if the queue is ordered and a message keeps
+//! failing.
 //!
-//! The `record_` methods and `forget` follow what the application does with each message. That alone is not enough: a
-//! message that this consumer has returned or dropped may since have been finished by another member of the group. So
-//! the periodic check has three steps:
-//!
-//! 1. `possibly_stalled_queues` names the suspects, from local knowledge.
-//! 2. The caller asks their brokers for the group's `QueueProgress`.
-//! 3. `find_stall` decides for each suspect.
+//! A message that this consumer has returned or dropped may since have been finished by another member or skipped by an
+//! operator. So `possibly_stalled_queues` only names suspects, and `find_stall` decides with the broker's
+//! `QueueProgress`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -58,15 +54,12 @@ impl Entry {
         self.state != DeliveryState::Returned && self.received_at.elapsed() >= STALLED_AFTER
     }
 
-    /// Whether the message may still block its queue. Once the application no longer holds it, another member or an
-    /// operator may have acknowledged or skipped it.
     fn may_block_queue(&self, offset: i64, progress: &QueueProgress) -> bool {
         match (self.state, progress.oldest_offset) {
             (DeliveryState::Held { .. }, _) => true,
             // Without ordering, no later message waits for a retry.
             (DeliveryState::Returned, _) if !progress.is_ordered => false,
-            // `oldest` is the group's first unacknowledged offset. If it is this message, the message blocks the queue.
-            // If it is a later one, this message is done.
+            // If `oldest` is this message, the message blocks the queue. If it is a later one, this message is done.
             (_, Some(oldest)) if oldest >= offset => oldest == offset,
             // The broker reports no offset, or an earlier one, so this message's state is unknown. Keep tracking it for
             // a limited time.
@@ -128,8 +121,7 @@ impl UnsettledMessages {
         self.record_returned(queue, offset);
     }
 
-    /// Records that a message went back to the broker. It stays tracked only if it keeps failing, as it may then block
-    /// an ordered queue.
+    /// The message stays tracked only if it keeps failing, as it may then block an ordered queue.
     pub(super) fn record_returned(&mut self, queue: &MessageQueue, offset: i64) {
         match self.entry(queue, offset) {
             Some(entry) if entry.keeps_failing() => entry.state = DeliveryState::Returned,
@@ -145,7 +137,6 @@ impl UnsettledMessages {
         }
     }
 
-    /// The queues that may be stalled.
     pub(super) fn possibly_stalled_queues(&mut self) -> Vec<Arc<MessageQueue>> {
         self.0.retain(|_, entries| !entries.is_empty());
         let is_suspect = |entry: &Entry| entry.keeps_failing() || entry.is_overdue();
