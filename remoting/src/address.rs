@@ -1,4 +1,4 @@
-//! Finds this machine's own address, reserves ports, resolves names, and normalises the addresses of peers.
+//! Finds this machine's own address, reserves ports and resolves names.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
@@ -38,8 +38,7 @@ pub(crate) fn source_ip_for(bind_addr: &str, destination: &str) -> Option<IpAddr
     Some(socket.local_addr().ok()?.ip()).filter(|ip| !ip.is_unspecified())
 }
 
-/// An address of an interface other than loopback. For networks without a default route, such as those between
-/// containers.
+/// For networks without a default route, such as those between containers.
 fn interface_ip(is_in_family: fn(&IpAddr) -> bool) -> Option<IpAddr> {
     let interfaces = if_addrs::get_if_addrs().ok()?;
     let usable = interfaces.iter().filter(|interface| {
@@ -62,8 +61,7 @@ fn ipv4_first(found: impl Iterator<Item = SocketAddr>) -> Option<SocketAddr> {
     found.map(canonical_addr).min_by_key(SocketAddr::is_ipv6)
 }
 
-/// Converts an IPv4-mapped address such as `::ffff:10.0.0.9`, which a dual-stack socket reports for an IPv4 peer, to
-/// plain IPv4.
+/// A dual-stack socket reports an IPv4 peer as, for example, `::ffff:10.0.0.9`. This converts that to plain IPv4.
 pub(crate) fn canonical_addr(addr: SocketAddr) -> SocketAddr {
     SocketAddr::new(addr.ip().to_canonical(), addr.port())
 }

@@ -1,8 +1,5 @@
 //! The handles through which a service answers requests: immediately ([`Answers`]), later and one by one
 //! ([`Responder`]), or later as a batch ([`DeferredAnswers`], for sends that wait for the same flush).
-//!
-//! A *read* is the batch of requests that one socket read returned. The *outbox* is a connection's queue of frames to
-//! write. The *opaque* is a request's correlation id, and the *remark* is an answer's error text.
 
 use bytes::Bytes;
 use minimq_protocol::code::response;
@@ -16,7 +13,6 @@ use crate::latencies::{DeferredLatency, LatencyRecorder};
 
 /// The number of bytes by which "system busy" answers may exceed the limit of an outbox.
 const BUSY_SLACK_BYTES: usize = 1 << 20;
-/// The remark for a request whose handle is dropped.
 const DROPPED_REMARK: &str = "the request was given up before it was answered";
 
 /// Answers to the requests of one read. They are written together after [`end_of_read`](crate::Service::end_of_read).
@@ -121,7 +117,7 @@ impl Responder {
         &self.connection
     }
 
-    /// Identifies the request: its opaque, its encoding, and whether it is one-way.
+    /// Identifies the request.
     pub fn request(&self) -> RequestId {
         self.to
     }
@@ -281,7 +277,6 @@ impl DeferredAnswers {
 
     fn refuse_all(&mut self, code: i32, remark: &str) {
         self.frames.clear();
-        // All answers count under this code instead of their own.
         self.codes.clear();
         self.codes.push((code, self.requests.len() as u64));
         for to in &self.requests {
@@ -312,8 +307,7 @@ impl Drop for DeferredAnswers {
     }
 }
 
-/// Encodes `answer` into `frames`, or an error in its place if it exceeds the frame limit. A one-way request gets
-/// nothing.
+/// Encodes an error in place of an answer that exceeds the frame limit. A one-way request gets nothing.
 fn push_command(
     frames: &mut FrameBuffer,
     connection: &Connection,
@@ -336,7 +330,6 @@ fn push_command(
     }
 }
 
-/// As `push_command`, for an answer that is given by its parts.
 fn push_answer_parts<'h>(
     frames: &mut FrameBuffer,
     connection: &Connection,
@@ -382,8 +375,8 @@ fn push_refusal(
     push_answer_parts(frames, connection, to, code, Some(remark), header, &[]);
 }
 
-/// Queues answers. If the outbox has no room for them, answers "system busy" (2) instead. If it has no room for that
-/// either, the peer has stopped reading, and the connection is closed.
+/// If the outbox has no room for the frames, answers "system busy" (2) instead. If it has no room for that either, the
+/// peer has stopped reading, and the connection is closed.
 fn send_or_busy(connection: &Connection, frames: &mut FrameBuffer, to: &[RequestId]) {
     let Err(error) = connection.send(frames) else {
         return;
@@ -400,7 +393,7 @@ fn send_or_busy(connection: &Connection, frames: &mut FrameBuffer, to: &[Request
         push_refusal(frames, connection, *to, response::SYSTEM_BUSY, &remark);
     }
     let outbox_limit = connection.limits().outbox_bytes;
-    // `true` marks the refusals as urgent, which exempts them from the memory limit that all connections share.
+    // The refusals are urgent, which exempts them from the budget.
     if connection
         .queue(frames, outbox_limit + BUSY_SLACK_BYTES, true)
         .is_err()

@@ -1,9 +1,7 @@
-//! Memory budgets that all connections of a server or client share: one for partly received frames, and one for frames
-//! that wait to be written.
+//! The memory budgets of a server or client.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// A limit in bytes, and how many of them are in use.
 #[derive(Debug)]
 pub(crate) struct Budget {
     limit: usize,
@@ -18,7 +16,7 @@ impl Budget {
         }
     }
 
-    /// Reserves `bytes`. Returns false, and reserves nothing, if that would exceed the limit.
+    /// Reserves nothing if that would exceed the limit.
     pub(crate) fn try_reserve(&self, bytes: usize) -> bool {
         let before = self.used.fetch_add(bytes, Ordering::Relaxed);
         if before + bytes > self.limit {
@@ -28,12 +26,10 @@ impl Budget {
         true
     }
 
-    /// Reserves `bytes` even if that exceeds the limit.
     pub(crate) fn force_reserve(&self, bytes: usize) {
         self.used.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// Releases reserved bytes.
     pub(crate) fn release(&self, bytes: usize) {
         self.used.fetch_sub(bytes, Ordering::Relaxed);
     }
@@ -51,10 +47,8 @@ impl Budget {
     }
 }
 
-/// The budgets of one server or client.
 #[derive(Debug)]
 pub(crate) struct Budgets {
-    /// For incomplete frames.
     pub(crate) partial_frames: Budget,
     /// For frames that wait to be written.
     pub(crate) queued: Budget,

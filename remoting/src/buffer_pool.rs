@@ -31,22 +31,21 @@ pub(crate) fn class_above(capacity: usize) -> usize {
     below.count().min(LARGEST_CLASS)
 }
 
-/// An empty buffer of at least the size of the class.
 pub(crate) fn take(class: usize) -> BytesMut {
     let class = class.min(LARGEST_CLASS);
     POOL.with_borrow_mut(|pool| pool[class].pop())
         .unwrap_or_else(|| BytesMut::with_capacity(CLASSES[class].0))
 }
 
-/// Returns a buffer to the pool and discards its content. Frees the buffer instead if frames that were split from it
-/// are still in use, if it fits no class, or if the pool is full.
+/// Frees the buffer instead of pooling it if frames that were split from it are still in use, if it fits no class, or
+/// if the pool is full.
 pub(crate) fn recycle(mut buffer: BytesMut) {
     buffer.clear();
     if buffer.capacity() > 2 * CLASSES[LARGEST_CLASS].0 {
         return;
     }
-    // Find the largest class that fits. `try_reclaim` recovers the space of frames that were split off, which may raise
-    // the capacity, so the limit is checked again.
+    // `try_reclaim` recovers the space of frames that were split off, which may raise the capacity, so the limit is
+    // checked again.
     for class in (0..CLASSES.len()).rev() {
         let (size, max_pooled) = CLASSES[class];
         if buffer.try_reclaim(size) {

@@ -1,5 +1,4 @@
-//! The table of in-flight calls on one connection: outgoing requests that await their answer. An answer is matched to
-//! its call by the *opaque*, RocketMQ's correlation id.
+//! The table of the calls on one connection.
 //!
 //! A caller adds a call with `begin`, and removes it with `poll` once it has ended, or with `forget`. The connection
 //! ends a call with its answer (`deliver_answers`), at its deadline (`expire_calls`), or when it closes (`end_all`). It
@@ -38,7 +37,6 @@ struct Call {
     due: CallDeadline,
 }
 
-/// Deadline of a call, and what its time-out error reports.
 #[derive(Clone, Copy)]
 pub(crate) struct CallDeadline {
     deadline: Instant,
@@ -79,7 +77,7 @@ impl Table {
         (slot.as_ref()?.opaque == opaque).then_some(slot)
     }
 
-    /// An opaque whose slot is free. Doubles the table when half of it is occupied.
+    /// Doubles the table when half of it is occupied.
     fn free_opaque(&mut self) -> i32 {
         if self.occupied * 2 >= self.slots.len() {
             // Opaques with different low bits still differ when one more bit counts, so rehashing causes no collisions.
@@ -123,8 +121,7 @@ impl Table {
         Some(call)
     }
 
-    /// Ends a waiting call and returns the waker of its caller. Returns the outcome as `Err` if no call with this
-    /// opaque waits.
+    /// Returns the waker of the caller, or the outcome as `Err` if no call with this opaque waits.
     fn end(&mut self, opaque: i32, outcome: Outcome) -> Result<Option<Waker>, Outcome> {
         match self.slot_mut(opaque) {
             Some(Some(call)) if call.outcome.is_none() => {
@@ -138,7 +135,6 @@ impl Table {
     }
 }
 
-/// Why a call could not begin.
 pub(crate) enum BeginError {
     TooMany,
     Closed(CloseReason),
@@ -149,7 +145,6 @@ pub(crate) struct Calls {
     /// When to look for timed-out calls next; may be earlier than the earliest deadline, never later. This and the
     /// other times are microseconds after `base`.
     next_timeout_check: AtomicU64,
-    /// When bytes were last received from the peer.
     last_received: AtomicU64,
     /// The number of waiting calls; written under the lock of `table`, read without it.
     waiting: AtomicUsize,
@@ -167,7 +162,7 @@ impl Calls {
         }
     }
 
-    /// Adds a call and returns its opaque. `waker`, if there is one, is woken when the call ends.
+    /// Returns the call's opaque. `waker`, if there is one, is woken when the call ends.
     pub(crate) fn begin(
         &self,
         code: i32,
@@ -192,7 +187,6 @@ impl Calls {
         if table.occupied >= limit {
             return Err(BeginError::TooMany);
         }
-        // Bytes have arrived since `unanswered_since`, so this call starts a new unanswered period.
         if table.unanswered_since <= self.last_received.load(Ordering::Relaxed) {
             table.unanswered_since = self.micros_since_base(now);
         }
@@ -211,13 +205,11 @@ impl Calls {
         Ok(opaque)
     }
 
-    /// An opaque for a one-way request.
     pub(crate) fn oneway_opaque(&self) -> i32 {
         self.table.lock().next_opaque()
     }
 
-    /// Removes an ended call and returns its outcome. If the call still waits, its caller is woken when it ends.
-    /// `None`: no such call.
+    /// If the call still waits, its caller is woken when it ends. `None` means that there is no such call.
     pub(crate) fn poll(&self, opaque: i32, cx: &Context<'_>) -> Poll<Option<Outcome>> {
         let mut table = self.table.lock();
         match table.slot_mut(opaque) {
@@ -236,7 +228,6 @@ impl Calls {
         }
     }
 
-    /// Removes a call whose caller has stopped waiting.
     pub(crate) fn forget(&self, opaque: i32) {
         // Dropped after the lock is released, like the waker in `poll`.
         let _call = {
@@ -247,8 +238,7 @@ impl Calls {
         };
     }
 
-    /// Hands answers to their callers under one lock. `wakers` is scratch space, empty before and after. `stray` gets
-    /// the answers that no call waits for.
+    /// `wakers` is scratch space, empty before and after. `stray` gets the answers that no call waits for.
     #[expect(clippy::vec_box, reason = "each box goes on to its caller as it is")]
     pub(crate) fn deliver_answers(
         &self,
@@ -261,8 +251,7 @@ impl Calls {
             for answer in answers.drain(..) {
                 match table.end(answer.opaque, Ok(answer)) {
                     Ok(waker) => wakers.extend(waker),
-                    // No call waits for this answer, so `end` has handed back the `Ok(answer)`. The last arm cannot
-                    // occur.
+                    // `end` hands back the outcome that it was given, so the last arm cannot occur.
                     Err(Ok(answer)) => stray(&answer),
                     Err(Err(_)) => {}
                 }
@@ -276,7 +265,6 @@ impl Calls {
         self.waiting.load(Ordering::Relaxed)
     }
 
-    /// Records that bytes were received from the peer.
     pub(crate) fn record_received(&self) {
         let now = self.micros_since_base(Instant::now());
         self.last_received.store(now, Ordering::Relaxed);
@@ -290,8 +278,7 @@ impl Calls {
         }
     }
 
-    /// Ends timed-out calls with the error that `error` makes. Returns true if the peer must be considered dead: a
-    /// call has timed out, and nothing was received for `silence` although requests were sent.
+    /// Returns true if the peer must be considered dead.
     pub(crate) fn expire_calls(
         &self,
         silence: Option<Duration>,
@@ -301,7 +288,6 @@ impl Calls {
         let mut wakers = Vec::new();
         let dead = {
             let mut table = self.table.lock();
-            // End the calls that are due, and find the earliest deadline of the others.
             let (mut ended, mut next_check) = (0, NEVER);
             let waiting = table.slots.iter_mut().flatten();
             for call in waiting.filter(|call| call.outcome.is_none()) {
@@ -315,8 +301,8 @@ impl Calls {
             }
             table.waiting -= ended;
             self.waiting.store(table.waiting, Ordering::Relaxed);
-            // Track the peer's silence. An earlier silence continues if nothing has arrived since. Otherwise a timeout
-            // starts a new one, counted from the first unanswered call or the last received bytes, whichever is later.
+            // An earlier silence continues if nothing has arrived since. Otherwise a timeout starts a new one, counted
+            // from the first unanswered call or the last received bytes, whichever is later.
             let last_received = self.last_received.load(Ordering::Relaxed);
             let still_silent = table.silent_since.filter(|since| last_received <= *since);
             let newly_silent = (ended > 0).then(|| table.unanswered_since.max(last_received));
@@ -334,7 +320,7 @@ impl Calls {
         dead
     }
 
-    /// Ends all calls. Later ones fail at once.
+    /// Later calls fail at once.
     pub(crate) fn end_all(&self, reason: &CloseReason, error: impl Fn() -> CallError) {
         let mut wakers = Vec::new();
         {

@@ -1,6 +1,5 @@
-//! A client for a cluster's catalog: the cluster-wide settings, such as topics and groups, which the name servers
-//! replicate with Raft. The client finds the Raft leader, sends reads and changes to it, and follows changes of
-//! leadership.
+//! A client for a cluster's catalog. It finds the name servers' Raft leader, sends reads and changes to it, and follows
+//! changes of leadership.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -146,7 +145,7 @@ impl CatalogClient {
         .await
     }
 
-    /// The catalog's size, and how much of it each broker set (a master and its slaves) has applied.
+    /// The catalog's size, and how much of it each broker set has applied.
     ///
     /// # Errors
     /// [`Refusal`].
@@ -209,7 +208,7 @@ impl CatalogClient {
         self.send_step(Step::Publish, &mut draft.0).await
     }
 
-    /// Sends one step of a draft with the entries collected in `staging`, and clears them.
+    /// Sends the entries collected in `staging`, and clears them.
     async fn send_step(&self, step: Step, staging: &mut Staging) -> Result<Version, Refusal> {
         staging.step = Some(step);
         let body = staging.to_wire();
@@ -248,8 +247,6 @@ impl CatalogClient {
         }
     }
 
-    /// Sends a request to the cached leader. If there is none, or it no longer leads, finds the leader and sends the
-    /// request there.
     async fn ask_leader(&self, request: &Command, kind: RequestKind) -> Result<Command, Refusal> {
         let last_leader = self.leader.lock().clone();
         if let Some(leader) = last_leader {
@@ -266,9 +263,8 @@ impl CatalogClient {
         self.call_leader(&leader, request.clone(), kind).await
     }
 
-    /// Sends a request to the leader. If the leader's machine dies, the connection stays open and a read would wait for
-    /// its full timeout. So an overdue read also looks for a new leader, and fails with `NoLeader` as soon as there is
-    /// one.
+    /// If the leader's machine dies, the connection stays open and a read would wait for its full timeout. So an
+    /// overdue read also looks for a new leader, and fails with `NoLeader` as soon as there is one.
     async fn call_leader(
         &self,
         leader: &Leader,
@@ -289,8 +285,6 @@ impl CatalogClient {
         }
     }
 
-    /// Waits until a long poll of duration `wait` is overdue, then polls until a name server other than `leader` leads,
-    /// and returns it.
     async fn find_successor(&self, leader: &Leader, wait: Duration) -> Leader {
         tokio::time::sleep(wait + LATE_AFTER).await;
         loop {
@@ -301,8 +295,8 @@ impl CatalogClient {
         }
     }
 
-    /// Finds the name server that says it is the leader. Queries all name servers concurrently, and also the leaders
-    /// that they name. Gives up when each has answered or failed once.
+    /// Queries all name servers concurrently, and also the leaders that they name. Gives up when each has answered or
+    /// failed once.
     ///
     /// A server that has not answered yet may be a dead leader whose successor is being elected. So while any first
     /// answer is outstanding, the followers are queried repeatedly.
@@ -327,7 +321,6 @@ impl CatalogClient {
         while !awaiting_first_answer.is_empty()
             && let Some((address, answer)) = calls.next().await
         {
-            // The outer result is that of the call, and the inner one that of parsing its header.
             let cause = match answer
                 .as_ref()
                 .map(Command::header::<GetMetaDataResponse<'_>>)
@@ -337,8 +330,6 @@ impl CatalogClient {
                     return Ok(Leader { address, id });
                 }
                 Ok(Ok(metadata)) => {
-                    // A follower. Query the leader that it names, if that address is new, and query the follower again
-                    // after a backoff.
                     has_raft_member = true;
                     if let Some(named) = metadata.controller_leader_address.map(String::from)
                         && !causes.contains_key(&named)
@@ -359,7 +350,6 @@ impl CatalogClient {
             causes.insert(address, cause);
         }
         let causes = Vec::from_iter(causes.into_values()).join("; ");
-        // Report that catalogs are unsupported only if no name server has answered as a Raft member.
         if has_unsupported && !has_raft_member {
             return Err(Refusal::new(Reason::Unsupported, causes));
         }
@@ -369,7 +359,6 @@ impl CatalogClient {
         Err(Refusal::new(Reason::NoLeader, remark))
     }
 
-    /// Makes one call, and converts any failure into a `Refusal`.
     async fn call(
         &self,
         address: &str,
@@ -390,8 +379,7 @@ impl CatalogClient {
                 "the name server {address} keeps no catalog: start `minimq` with --catalog, or `mqnamesrv` (0.1.4 or later) with enableControllerInNamesrv=true"
             );
         }
-        // This server may no longer lead, so drop it from the cache. `Uncertain` means that a change may or may not
-        // have been applied.
+        // This server may no longer lead.
         if [Reason::NoLeader, Reason::Unsupported, Reason::Uncertain].contains(&refusal.reason) {
             self.leader
                 .lock()

@@ -73,19 +73,16 @@ pub struct Client {
 struct Inner {
     config: ClientConfig,
     service: Arc<ClientService>,
-    /// Tracks the open connections, and closes those that are idle or stalled.
     registry: Arc<Registry>,
-    /// Performs TLS handshakes. `None` if TLS is off.
+    /// `None` if TLS is off.
     tls_connector: Option<Connector>,
-    /// Opens in-process pipes. It is tried before TCP.
+    /// Tried before TCP.
     dialer: Option<Dialer>,
-    /// An optional hook that takes over connecting, for example to go through a proxy. It calls back into
-    /// `Client::dial`.
+    /// Takes over connecting, for example to go through a gateway. It calls back into `Client::dial`.
     opener: OnceLock<Box<dyn Opener>>,
     peers: DashMap<Arc<str>, Arc<Peer>>,
 }
 
-/// The state of one address.
 struct Peer {
     addr: Arc<str>,
     live_connection: Mutex<Option<Connection>>,
@@ -103,7 +100,6 @@ struct ConnectState {
     lookups: DnsLookups,
 }
 
-/// Pending DNS lookups, by the address that was dialled.
 #[derive(Default)]
 pub(crate) struct DnsLookups(HashMap<Arc<str>, DnsLookup>);
 
@@ -121,7 +117,6 @@ impl DnsLookup {
         if let Ok(numeric) = addr.parse() {
             return Ok(vec![numeric]);
         }
-        // Wait for the lookup that an earlier attempt left behind, or start one. Repeat if its result is too old.
         loop {
             let running = self.0.get_or_insert_with(|| {
                 let addr = addr.clone();
@@ -236,7 +231,6 @@ impl Client {
         if let Some(connection) = peer.live_connection() {
             return Ok(connection);
         }
-        // During the backoff after a failure, fail at once instead of waiting.
         if let Some((at, reason)) = &*peer.last_failure.lock() {
             let config = &self.inner.config;
             let wait = config
@@ -273,7 +267,6 @@ impl Client {
         }
     }
 
-    /// Opens a connection through the `Opener` hook if there is one, and otherwise directly.
     async fn open(&self, addr: &str, lookups: &mut DnsLookups) -> Result<Connection, Arc<str>> {
         let Some(opener) = self.inner.opener.get() else {
             return self.dial(addr, lookups).await;
@@ -285,7 +278,7 @@ impl Client {
         opener.open(addr, attempt).await.map(NewConnection::accept)
     }
 
-    /// Connects directly to `addr`, without the hook or the backoff.
+    /// Bypasses the opener and the backoff.
     pub(crate) async fn dial(
         &self,
         addr: &str,
@@ -325,17 +318,14 @@ impl Client {
     }
 }
 
-/// Installs the hook that opens the client's connections.
-///
-/// # Panics
-/// If the client has one already.
+/// Panics if the client already has an opener.
 pub(crate) fn set_opener(client: &Client, opener: impl Opener + 'static) {
     let is_first = client.inner.opener.set(Box::new(opener)).is_ok();
     assert!(is_first, "a client has one opener");
 }
 
 /// The address under which a connection is pooled. It differs from the socket's peer if the connection goes through a
-/// proxy.
+/// gateway.
 pub(crate) fn address_of(client: &Client, connection: &Connection) -> Option<Arc<str>> {
     let mut peers = client.inner.peers.iter();
     let peer = peers.find(|peer| {
@@ -393,8 +383,6 @@ impl Inner {
         })
     }
 
-    /// If a server of this same process advertises `addr`, the address on which it really listens. The `Opener` can
-    /// turn this shortcut off.
     fn local_address(&self, addr: &str) -> Option<SocketAddr> {
         match self.opener.get() {
             Some(opener) if !opener.uses_local_addresses() => None,
@@ -402,7 +390,6 @@ impl Inner {
         }
     }
 
-    /// Opens an in-process pipe or a socket (with TLS, if enabled), registers the connection, and spawns its I/O task.
     async fn establish(
         &self,
         addr: &Arc<str>,

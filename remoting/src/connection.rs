@@ -1,6 +1,5 @@
 //! [`Connection`]: a handle that queues frames, sends requests to the peer, and closes the connection. Handles put
-//! frames in the connection's *outbox*; only the connection's task (`task.rs`) uses the socket. A *call* is an outgoing
-//! request that awaits its answer, matched by the *opaque* (correlation id).
+//! frames in the connection's outbox.
 
 use std::future::poll_fn;
 use std::net::SocketAddr;
@@ -32,7 +31,6 @@ pub trait RequestSigner: Send + Sync + 'static {
     fn sign(&self, request: &mut Command);
 }
 
-/// Encoding of requests to a peer.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum RequestEncoding {
     /// Each request keeps the encoding that it states.
@@ -42,7 +40,6 @@ pub(crate) enum RequestEncoding {
     AsPeer,
 }
 
-/// The settings of a connection, which are fixed before its task starts.
 pub(crate) struct ConnectionParams {
     pub(crate) id: u64,
     pub(crate) peer: SocketAddr,
@@ -50,23 +47,20 @@ pub(crate) struct ConnectionParams {
     /// The index of the server's listening address that accepted the connection.
     pub(crate) listener: usize,
     pub(crate) limits: Arc<Limits>,
-    /// Memory limits that all connections of the server or client share. `budgets.queued` counts their unwritten bytes.
     pub(crate) budgets: Arc<Budgets>,
     pub(crate) request_encoding: RequestEncoding,
     /// A peer that sends nothing for this long after a request is considered dead. `None`, on the server side: no
     /// limit.
     pub(crate) dead_peer_timeout: Option<Duration>,
     pub(crate) signer: Option<Arc<dyn RequestSigner>>,
-    /// Where the latencies of the peer's requests are counted.
     pub(crate) latencies: Option<Arc<Latencies>>,
     /// Whether the server admits only clients with a verified certificate.
     pub(crate) requires_certificate: bool,
 }
 
-/// The client on whose behalf a gateway (a relaying proxy) has opened a connection.
 pub(crate) struct GatewayClient {
     pub(crate) address: SocketAddr,
-    /// Whether this server trusts the gateway to report its client's address.
+    /// Whether this server trusts the gateway that has reported the address.
     pub(crate) is_trusted: bool,
 }
 
@@ -76,7 +70,6 @@ pub struct Connection {
     pub(crate) shared: Arc<Shared>,
 }
 
-/// What a connection's task and the holders of its handle share.
 pub(crate) struct Shared {
     params: ConnectionParams,
     pub(crate) gateway_client: OnceLock<GatewayClient>,
@@ -84,22 +77,19 @@ pub(crate) struct Shared {
     outbox: Mutex<FrameBuffer>,
     /// Bytes in the task's own write buffer, which are no longer (or never were) in the outbox.
     pub(crate) unwritten: AtomicUsize,
-    /// Wakes the connection's task.
     pub(crate) waker: AtomicWaker,
     /// Set when the task has new work, so that it is woken only once for several frames.
     pub(crate) notified: AtomicBool,
-    /// Requests of the peer that are not answered yet.
     in_flight: AtomicUsize,
     /// Read no more requests, and end when all are answered and all answers are written.
     pub(crate) draining: AtomicBool,
     pub(crate) received_bytes: AtomicU64,
     pub(crate) sent_bytes: AtomicU64,
-    /// Complete frames received.
+    /// The number of complete frames received.
     pub(crate) frames: AtomicU64,
     /// Whether a frame has arrived only in part.
     pub(crate) has_partial_frame: AtomicBool,
     pub(crate) secure: AtomicBool,
-    /// Encoding of the peer's last request.
     peer_serialize: AtomicU8,
     pub(crate) calls: Calls,
     /// Set once a close was requested or the task is ending. No more frames are accepted.
@@ -155,7 +145,6 @@ impl Connection {
         }
     }
 
-    /// The origin of the connection's requests: the peer, and the client behind it if the peer is a gateway.
     pub(crate) fn source(&self) -> Source {
         Source {
             peer: self.shared.params.peer.ip(),
@@ -220,8 +209,7 @@ impl Connection {
         self.queue(frames, self.shared.params.limits.outbox_bytes, false)
     }
 
-    /// Moves `frames` into the outbox, unless more than `limit` bytes would then be unwritten. `urgent` frames are not
-    /// refused when the budget of all connections is used up.
+    /// Fails if more than `limit` bytes would be unwritten. `urgent` frames are not refused when the budget is used up.
     pub(crate) fn queue(
         &self,
         frames: &mut FrameBuffer,
@@ -238,8 +226,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Fails if the connection is closed, or `new_bytes` more would exceed a limit. Must be called with the outbox
-    /// locked: the task sets `closing` before it empties the outbox for the last time, so that no frame is left behind.
+    /// Must be called with the outbox locked: the task sets `closing` before it empties the outbox for the last time,
+    /// so that no frame is left behind.
     fn check_capacity(
         &self,
         outbox_bytes: usize,
@@ -345,7 +333,6 @@ impl Connection {
         Ok(pending)
     }
 
-    /// Allocates an opaque and adds the call to the table of pending calls. Sends nothing.
     fn register_call(
         &self,
         code: i32,
@@ -375,7 +362,7 @@ impl Connection {
         })
     }
 
-    /// The encoding of requests, or `None` if each request states its own.
+    /// `None` if each request states its own encoding.
     fn request_encoding(&self, code: i32) -> Option<SerializeType> {
         match self.shared.params.request_encoding {
             // A binary header has 16 bits for the code.
@@ -453,9 +440,6 @@ impl Connection {
     }
 
     /// Whether this side opened the connection; only such connections have a dead-peer timeout.
-    ///
-    /// The task needs this for backpressure. A server stops reading while much waits to be written, but a client keeps
-    /// reading, because the two would deadlock if both stopped.
     pub(crate) fn is_client(&self) -> bool {
         self.shared.params.dead_peer_timeout.is_some()
     }
@@ -483,7 +467,6 @@ impl Connection {
         self.close_reason().unwrap_or(CloseReason::Shutdown)
     }
 
-    /// Reads no more requests. The connection ends once all are answered.
     pub(crate) fn drain(&self) {
         self.shared.draining.store(true, Ordering::Release);
         self.shared.notified.store(true, Ordering::Release);
@@ -496,13 +479,11 @@ impl Connection {
 
     pub(crate) fn end_in_flight(&self, requests: usize) {
         let before = self.shared.in_flight.fetch_sub(requests, Ordering::AcqRel);
-        // That was the last unanswered request, so a draining connection can now end.
         if before == requests && self.shared.draining.load(Ordering::Acquire) {
             self.wake_task();
         }
     }
 
-    /// Moves the queued frames into `writing` and returns their length in bytes.
     pub(crate) fn take_outbox(&self, writing: &mut FrameBuffer) -> usize {
         let mut outbox = self.shared.outbox.lock();
         let bytes = outbox.len();
@@ -531,8 +512,7 @@ impl Connection {
             .end_all(reason, || self.closed_error().into());
     }
 
-    /// Wakes the tasks that wait in [`closed`](Self::closed). Called after [`end`](Self::end), once the request handler
-    /// has been notified of the close.
+    /// Called after [`end`](Self::end), once the service has been notified of the close.
     pub(crate) fn set_ended(&self) {
         self.shared.ended.store(true, Ordering::Release);
         self.shared.ended_signal.notify_waiters();

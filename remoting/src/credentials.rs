@@ -1,5 +1,4 @@
-//! [`Credentials`] sign requests for servers with access control. The access key and the signature travel in a
-//! request's `ext` fields, the key-value pairs of its header.
+//! [`Credentials`] sign requests for servers with access control.
 
 use minimq_protocol::Command;
 use minimq_protocol::acl_signature::{

@@ -1,4 +1,4 @@
-//! Transport errors: why a connection closed, why a frame could not be queued, and why a request got no answer.
+//! The errors of the transport.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -13,22 +13,19 @@ use crate::buffer_pool;
 
 /// Bodies shorter than this are copied after their head, which is cheaper than one more slice to write.
 const COPY_BELOW: usize = 2048;
-/// Maximum number of slices in one vectored write.
 pub(crate) const MAX_SLICES: usize = 128;
 
 /// When the buffer of heads runs out of room, it is reallocated if it holds at most this many bytes. Otherwise a new
 /// buffer is started.
 const MAX_GROWABLE_LEN: usize = buffer_pool::size_of_class(buffer_pool::SMALLEST_CLASS) / 2;
-/// Room reserved for one head.
 const TYPICAL_HEAD_LEN: usize = 768;
 
-/// A contiguous run of output bytes, which becomes one slice of a vectored write.
+/// One slice of a vectored write.
 enum Piece {
     /// `Heads(n)` stands for the next `n` bytes of `FrameBuffer::heads`.
     Heads(usize),
     /// Bytes of an earlier `heads` buffer, which has been replaced and is no longer appended to.
     Detached(BytesMut),
-    /// A large body, shared without copying.
     Body(Bytes),
 }
 
@@ -117,7 +114,6 @@ impl FrameBuffer {
         self.push_body(frames);
     }
 
-    /// Removes all but the first `len` bytes.
     pub(crate) fn truncate(&mut self, len: usize) {
         while self.len > len {
             let excess = self.len - len;
@@ -166,7 +162,6 @@ impl FrameBuffer {
             other.clear();
             return;
         }
-        // Otherwise copy its head bytes, and merge adjacent `Heads` pieces.
         self.heads_with_room(other.heads.len())
             .extend_from_slice(&other.heads);
         for piece in other.pieces.drain(..) {
@@ -195,7 +190,7 @@ impl FrameBuffer {
         }
     }
 
-    /// Fills `slices` from the front and returns how many it filled.
+    /// Returns how many of `slices` it has filled.
     pub(crate) fn slices<'a>(&'a self, slices: &mut [IoSlice<'a>; MAX_SLICES]) -> usize {
         let mut heads = &self.heads[..];
         let mut used = 0;
@@ -214,7 +209,6 @@ impl FrameBuffer {
         used
     }
 
-    /// Removes the first `written` bytes.
     pub(crate) fn advance(&mut self, mut written: usize) {
         debug_assert!(written <= self.len);
         self.len -= written;
@@ -285,8 +279,7 @@ impl FrameBuffer {
         }
     }
 
-    /// Lets `encode` append a head, and returns the head's length. `body_len` serves only to reserve room for a short
-    /// body.
+    /// Returns the head's length. `body_len` serves only to reserve room for a short body.
     fn push_head(&mut self, body_len: usize, encode: impl FnOnce(&mut BytesMut)) -> usize {
         let copied = if body_len < COPY_BELOW { body_len } else { 0 };
         let heads = self.heads_with_room(TYPICAL_HEAD_LEN + copied);

@@ -1,6 +1,5 @@
 //! [`FrameStream`]: a connection that reads and writes whole frames without parsing them. The proxy uses it to relay
-//! frames between clients and servers. Outgoing frames wait in a `FrameQueue`, and a `FrameBudget` limits the memory
-//! that all streams buffer together.
+//! frames between clients and servers.
 
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
@@ -49,7 +48,6 @@ pub struct FrameQueue {
 }
 
 impl FrameQueue {
-    /// From this length on, the queue is congested.
     const HIGH_WATERMARK: usize = 256 << 10;
 
     /// An empty queue.
@@ -164,7 +162,6 @@ impl FrameStream {
                 Poll::Ready(0) => return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into())),
                 Poll::Ready(read) => self.reader.record_read(read, room),
                 Poll::Pending => {
-                    // Release unused buffer memory. Fails if a partly received frame does not fit the budget.
                     self.reader.shrink_when_idle()?;
                     return Poll::Pending;
                 }

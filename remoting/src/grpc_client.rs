@@ -31,7 +31,7 @@ pub(crate) fn wrong_port_warning() -> String {
     )
 }
 
-/// Whether the peer is a gRPC client. Waits for the first bytes of the connection, and leaves them unread.
+/// Waits for the first bytes of the connection, and leaves them unread.
 pub(crate) async fn is_grpc_client(stream: &TcpStream) -> io::Result<bool> {
     let mut first = [0];
     stream.peek(&mut first).await?;

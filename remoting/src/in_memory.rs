@@ -17,7 +17,7 @@ use crate::{Client, ClientConfig, Limits, NoServerRequests, ServerHandle, Servic
 pub(crate) const PLACEHOLDER_ADDRESS: SocketAddr =
     SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 9));
 
-/// The capacity of a pipe in each direction. When it is full the writer waits, as with a socket.
+/// The capacity in each direction.
 const PIPE_BYTES: usize = 64 << 10;
 
 /// Opens a pipe to the server at an address. Returns `None` if the client should connect to that address over TCP
@@ -65,8 +65,7 @@ pub fn client_in_memory(
     Client::with_registry(config, Arc::new(NoServerRequests), registry, Some(dialer))
 }
 
-/// Runs `service`, a request handler, on one pipe until the connection ends. `id` must be unique among the service's
-/// connections.
+/// Runs `service` on one pipe until the connection ends. `id` must be unique among the service's connections.
 pub async fn serve_in_memory<S: Service>(service: Arc<S>, id: u64, pipe: DuplexStream) {
     let registry = Registry::new(Limits::default());
     let connection = Connection::new(ConnectionParams {

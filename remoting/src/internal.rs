@@ -17,7 +17,7 @@ pub use crate::local_servers::{LocalServer, local_address};
 pub use crate::loopback_alias::{is_loopback_alias, is_machine_name, look_up, own_ip_towards};
 pub use crate::opener::{Attempt, NewConnection, OpenResult, Opener};
 
-/// Makes the client open its connections through `opener`, a custom connection factory.
+/// Makes the client open its connections through `opener`.
 ///
 /// # Panics
 /// If the client already has an opener.
@@ -25,7 +25,7 @@ pub fn set_opener(client: &Client, opener: impl Opener + 'static) {
     crate::client::set_opener(client, opener);
 }
 
-/// The server address that the client opened `connection` for. It differs from the socket's peer address if a proxy
+/// The server address that the client opened `connection` for. It differs from the socket's peer address if a gateway
 /// relays the connection.
 pub fn address_of(client: &Client, connection: &crate::Connection) -> Option<Arc<str>> {
     crate::client::address_of(client, connection)
@@ -36,9 +36,8 @@ pub fn source_of(connection: &crate::Connection) -> Source {
     connection.source()
 }
 
-/// A memory budget that several clients share for their outboxes: the requests that are queued but not yet written to a
-/// socket. It replaces each client's own limit, `Limits::outbox_bytes_all`. The clients also share a second budget, for
-/// partly received answers.
+/// A memory budget that several clients share for their outboxes. It replaces each client's own limit,
+/// `Limits::outbox_bytes_all`. The clients also share a second budget, for partly received answers.
 #[derive(Debug)]
 pub struct SharedOutbox(Arc<Budgets>);
 

@@ -1,5 +1,5 @@
-//! The server side of `INTRODUCE_CLIENT`. A gateway (a proxy that relays clients' frames) sends this request first on
-//! each connection, to pass on the client's real address, much like the PROXY protocol.
+//! The server side of `INTRODUCE_CLIENT`. A gateway sends this request first on each connection, to pass on the
+//! client's real address, much like the PROXY protocol.
 
 use std::net::SocketAddr;
 
@@ -18,7 +18,7 @@ pub fn verifies_clients(tls: &ServerTls) -> bool {
     !tls.test_mode && tls.auth_client && tls.client_auth == ClientAuth::Require
 }
 
-/// Handles `INTRODUCE_CLIENT`: records the client's address on the connection. Only the first introduction counts.
+/// Only the first introduction counts.
 ///
 /// Anyone may send this request without authentication. That is safe because the claimed address is marked as trusted
 /// only if the service trusts the sender as a gateway, and an untrusted address can only reduce permissions.

@@ -10,10 +10,8 @@ use minimq_protocol::code::{request, response};
 /// The upper bounds of the histogram buckets in ms. One more bucket counts all longer latencies.
 pub const CLASS_ENDS_MS: [u64; 9] = [1, 3, 5, 7, 10, 100, 1000, 2000, 3000];
 const BUCKETS: usize = CLASS_ENDS_MS.len() + 1;
-/// The label for a code without a name.
 const UNKNOWN: &str = "UNKNOWN";
 
-/// Selects the histogram in which a request is counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct HistogramKey {
     pub(crate) request: i32,
@@ -75,7 +73,7 @@ impl Latency {
     }
 }
 
-/// Index of a code in its table. Codes without a name share the index after the last.
+/// Codes without a name share the index after the last.
 fn index_of(table: &[(i32, &str)], code: i32) -> usize {
     let found = table.binary_search_by_key(&code, |(code, _)| *code);
     found.unwrap_or(table.len())
@@ -97,7 +95,6 @@ impl Default for Latencies {
 }
 
 impl Latencies {
-    /// Counts `count` requests that each took `time`.
     pub(crate) fn add(&self, key: HistogramKey, time: Duration, count: u64) {
         let request = index_of(request::ALL, key.request);
         let code_pair_index =
@@ -109,7 +106,6 @@ impl Latencies {
         };
         let histogram = histogram.get_or_init(Box::default);
         let micros = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
-        // The bucket's index is the number of bounds that the latency exceeds.
         let exceeded_bounds = CLASS_ENDS_MS.iter().filter(|end| micros > **end * 1000);
         if let Some(bucket) = histogram.buckets.get(exceeded_bounds.count()) {
             bucket.fetch_add(count, Ordering::Relaxed);
@@ -122,7 +118,6 @@ impl Latencies {
     pub fn list(&self) -> Vec<Latency> {
         let snapshot = |(index, histogram): (usize, &OnceLock<Box<Histogram>>)| {
             let histogram = histogram.get()?;
-            // Invert the index computation of `add`.
             let code_pair_index = index / 4;
             Some(Latency {
                 request: name(request::ALL, code_pair_index / (response::ALL.len() + 1)),
@@ -144,8 +139,7 @@ impl Latencies {
     }
 }
 
-/// Records the latencies of the requests from one socket read. Consecutive answers with the same key are added in one
-/// step.
+/// Records the latencies of one read. Consecutive answers with the same key are added in one step.
 #[derive(Debug)]
 pub(crate) struct LatencyRecorder {
     /// `None` if measuring is off.
@@ -167,7 +161,6 @@ impl LatencyRecorder {
         }
     }
 
-    /// Called when the requests of a read are about to be handled.
     pub(crate) fn begin(&mut self) {
         if self.latencies.is_some() {
             self.started_at = Instant::now();
@@ -193,14 +186,12 @@ impl LatencyRecorder {
         }
     }
 
-    /// Adds the pending answers to their histogram.
     pub(crate) fn flush(&mut self) {
         if let (Some(latencies), Some((key, count))) = (&self.latencies, self.pending.take()) {
             latencies.add(key, self.started_at.elapsed(), count);
         }
     }
 
-    /// Returns a recorder for an answer that is sent later.
     pub(crate) fn deferred(&self) -> DeferredLatency {
         DeferredLatency {
             latencies: self.latencies.clone(),
@@ -211,7 +202,6 @@ impl LatencyRecorder {
     }
 }
 
-/// Records the latency of an answer that is sent later.
 #[derive(Debug)]
 pub(crate) struct DeferredLatency {
     latencies: Option<Arc<Latencies>>,

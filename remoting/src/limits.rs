@@ -1,4 +1,4 @@
-//! Memory, concurrency and time limits for the connections of a server or client of remoting, RocketMQ's TCP protocol.
+//! Memory, concurrency and time limits for the connections of a server or client.
 
 use std::time::Duration;
 

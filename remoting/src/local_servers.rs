@@ -40,13 +40,11 @@ impl LocalServer {
         server
     }
 
-    /// The address at which clients in this process reach the server.
     fn address(&self) -> SocketAddr {
         if !self.listening.ip().is_unspecified() {
             return self.listening;
         }
-        // The server listens on all interfaces. Use `acl_ip` if this machine has that address, and loopback otherwise.
-        // `reserve` tests this by trying to bind a socket to it.
+        // `reserve` tests whether this machine has `acl_ip`.
         let ip = self
             .acl_ip
             .filter(|ip| reserve(SocketAddr::new(*ip, 0)).is_ok())

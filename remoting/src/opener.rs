@@ -54,7 +54,6 @@ impl NewConnection {
         self.connection.call(request, self.timeout).await
     }
 
-    /// Releases the connection for the client's pool, without closing it.
     pub(crate) fn accept(mut self) -> Connection {
         self.is_pooled = true;
         self.connection.clone()

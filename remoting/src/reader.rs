@@ -1,13 +1,11 @@
 //! The read buffer of a connection. Splits the received bytes into frames without copying, and adapts the buffer's size
-//! to the traffic. Memory for partly received frames is charged to a budget that all connections share.
+//! to the traffic.
 //!
 //! The owner of the socket runs this loop:
 //!
 //! 1. Take frames with `next_frame`, until it returns `None`.
 //! 2. Read from the socket into the buffer that `prepare_read` returns.
 //! 3. Call `record_read` if bytes have arrived, or `shrink_when_idle` if the read would block.
-//!
-//! Buffers normally come from a pool, in a few *size classes*; a higher class is a larger buffer.
 
 use std::sync::Arc;
 
@@ -23,13 +21,11 @@ const MAX_UNBUDGETED_BYTES: usize = 16 << 10;
 /// After this many reads in a row that fill little of the buffer, a smaller buffer is used.
 const SHRINK_AFTER: u8 = 16;
 
-/// The budget for incomplete frames has no room for this frame.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct BudgetExhausted {
     pub(crate) frame_len: usize,
 }
 
-/// The receiving half of a connection, without the socket.
 pub(crate) struct Reader {
     buffer: BytesMut,
     /// The pool's size class for the next buffer; follows how much the peer sends at a time.
@@ -59,7 +55,7 @@ impl Reader {
         }
     }
 
-    /// The buffer, with room at its end for the next read.
+    /// Returns the buffer, with room at its end for the next read.
     pub(crate) fn prepare_read(&mut self) -> Result<&mut BytesMut, BudgetExhausted> {
         let size = buffer_pool::size_of_class(self.size_class);
         let buffered = self.buffer.len();
@@ -100,7 +96,6 @@ impl Reader {
         }
     }
 
-    /// Moves a frame that is too large for the pool into a buffer of its own, and charges that to the budget.
     fn grow_to(&mut self, capacity: usize) -> Result<(), BudgetExhausted> {
         // The smaller buffer is freed when the larger one replaces it, so only the difference counts.
         let extra_bytes = capacity - self.reserved.min(capacity);
@@ -117,8 +112,8 @@ impl Reader {
         Ok(())
     }
 
-    /// Adapts the size of later buffers, after `read` bytes arrived where there was room for `room`. A read that fills
-    /// the buffer raises the class, and many small reads in a row lower it.
+    /// `read` bytes have arrived where there was room for `room`. A read that fills the buffer raises the size class of
+    /// later buffers, and many small reads in a row lower it.
     pub(crate) fn record_read(&mut self, read: usize, room: usize) {
         if read == room {
             self.size_class = (self.size_class + 1).min(buffer_pool::LARGEST_CLASS);
@@ -134,7 +129,7 @@ impl Reader {
         }
     }
 
-    /// The next complete frame, with its length field. `None`: more bytes are needed.
+    /// The frame includes its length field. `None` means that more bytes are needed.
     pub(crate) fn next_frame(&mut self) -> Result<Option<Bytes>, FrameError> {
         match frame::check(&self.buffer, self.max_frame_len)? {
             Check::Incomplete { need } => {
@@ -153,7 +148,6 @@ impl Reader {
         }
     }
 
-    /// Whether a frame has arrived only in part.
     pub(crate) fn has_partial_frame(&self) -> bool {
         !self.buffer.is_empty()
     }
@@ -168,7 +162,6 @@ impl Reader {
             }
             return Ok(());
         }
-        // A partial frame remains. If it uses little of a pooled buffer, copy it out and return the buffer to the pool.
         if !self.is_unpooled && buffered <= capacity / 4 {
             let compact = BytesMut::from(&self.buffer[..]);
             self.replace(compact);
@@ -197,7 +190,6 @@ mod tests {
     use super::*;
     use crate::budget::Budget;
 
-    /// Small, reproducible pseudo-random numbers.
     struct Random(u64);
 
     impl Random {

@@ -28,7 +28,6 @@ struct Entry {
 
 pub(crate) struct Registry {
     limits: Arc<Limits>,
-    /// The memory limits, shared by all connections, for partly received frames and for queued writes.
     budgets: Arc<Budgets>,
     next_id: AtomicU64,
     entries: Mutex<HashMap<u64, Entry>>,
@@ -56,7 +55,7 @@ impl Registry {
         &self.limits
     }
 
-    /// The settings for a new connection: a unique id, and defaults for the server side.
+    /// The parameters have a unique id, and the defaults of the server side.
     pub(crate) fn new_params(&self, peer: SocketAddr, local: SocketAddr) -> ConnectionParams {
         ConnectionParams {
             id: self.next_id.fetch_add(1, Ordering::Relaxed),
@@ -79,7 +78,7 @@ impl Registry {
         self.entries.lock().len()
     }
 
-    /// Adds a connection, unless the limit is reached. It stays registered until the returned guard is dropped.
+    /// `None` if the limit is reached.
     pub(crate) fn add(self: &Arc<Self>, connection: &Connection) -> Option<RegistrationGuard> {
         let now = Instant::now();
         let mut entries = self.entries.lock();
@@ -110,7 +109,7 @@ impl Registry {
             .collect()
     }
 
-    /// Checks all connections regularly, until the registry is dropped.
+    /// Ends when the registry is dropped.
     pub(crate) async fn sweep_periodically(registry: Weak<Self>) {
         let interval = match registry.upgrade() {
             Some(registry) => registry.sweep_interval(),
@@ -147,8 +146,7 @@ impl Registry {
     }
 }
 
-/// Keeps a connection in the registry until its task ends, for whatever reason. Dropping the guard closes the
-/// connection, unregisters it, and then wakes the tasks that wait for its end.
+/// Keeps a connection in the registry until its task ends, for whatever reason.
 pub(crate) struct RegistrationGuard {
     registry: Arc<Registry>,
     connection: Connection,
@@ -169,7 +167,6 @@ impl Drop for RegistrationGuard {
 }
 
 impl Entry {
-    /// Updates the counters, and returns the reason to close the connection if a timeout has expired.
     fn check_timeouts(&mut self, now: Instant, limits: &Limits) -> Option<CloseReason> {
         let shared = &self.connection.shared;
         let received = shared.received_bytes.load(Ordering::Relaxed);

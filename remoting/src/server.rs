@@ -30,11 +30,9 @@ use crate::stream::{SocketOrPipe, Stream};
 use crate::task::Task;
 use crate::tls::{Acceptor, ServerTls, TlsMode};
 
-/// Connections that the kernel keeps until they are accepted.
 const BACKLOG: i32 = 1024;
 /// The initial and maximum backoff after `accept` fails, for example because the process has no file descriptors left.
 const ACCEPT_BACKOFF: (Duration, Duration) = (Duration::from_millis(5), Duration::from_secs(1));
-/// Refused connections are logged at most once in this time.
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(5);
 /// The minimum time between warnings about gRPC clients on the wrong port, which reconnect constantly.
 const GRPC_LOG_INTERVAL: Duration = Duration::from_secs(600);
@@ -70,7 +68,6 @@ pub struct Server<S: Service> {
 
 /// A running server. It continues when this handle is dropped; end it with [`shutdown`](Self::shutdown).
 pub struct ServerHandle {
-    /// Accepts connections from within this process, over in-memory pipes.
     pub(crate) pipes: PipeListener,
     registry: Arc<Registry>,
     counters: Arc<Counters>,
@@ -81,7 +78,6 @@ pub struct ServerHandle {
 
 struct Inner<S> {
     service: Arc<S>,
-    /// The open connections.
     registry: Arc<Registry>,
     tls_acceptor: Option<Arc<Acceptor>>,
     tls: ServerTls,
@@ -277,7 +273,6 @@ impl<S: Service> Inner<S> {
         Ok(())
     }
 
-    /// Registers a new connection, unless the limit is reached or the server stops.
     fn admit(
         &self,
         listener: usize,
@@ -328,7 +323,6 @@ impl<S: Service> Inner<S> {
         drop(registration);
     }
 
-    /// Finds out whether the connection uses TLS, and performs the handshake.
     async fn negotiate_tls(
         &self,
         connection: &Connection,

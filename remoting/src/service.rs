@@ -1,5 +1,5 @@
 //! The traits through which the transport passes requests to the application: [`Service`] for a server such as a
-//! broker, and [`ServerRequests`] for a client. A *read* is the batch of frames that one socket read returned.
+//! broker, and [`ServerRequests`] for a client.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -20,8 +20,8 @@ pub trait Service: Send + Sync + 'static {
     /// Called when a connection is ready.
     fn open(&self, connection: &Connection) -> Self::Session;
 
-    /// Whether to trust a gateway (a relaying proxy) at this address, so that [`Connection::peer`] returns the client
-    /// address that it claims.
+    /// Whether to trust a gateway at this address, so that [`Connection::peer`] returns the client address that it
+    /// claims.
     fn trusts_gateway(&self, _gateway: IpAddr) -> bool {
         false
     }
@@ -88,7 +88,6 @@ impl ServerRequests for NoServerRequests {
     }
 }
 
-/// Makes a [`Service`] of the client's [`ServerRequests`].
 pub(crate) struct ClientService(pub(crate) Arc<dyn ServerRequests>);
 
 impl Service for ClientService {

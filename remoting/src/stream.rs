@@ -26,7 +26,6 @@ impl Stream {
     }
 }
 
-/// What carries a connection: a socket, or a pipe within the process.
 pub(crate) type SocketOrPipe = Either<Stream, DuplexStream>;
 
 /// Chooses whether closing the socket sends a TCP reset (`SO_LINGER` 0). Does nothing for a pipe.

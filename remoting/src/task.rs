@@ -1,6 +1,5 @@
-//! The I/O task of one connection, on the server or client side. Only this task uses the socket. It splits the received
-//! bytes into frames, passes requests to the service and answers to the waiting calls (this side's requests), and then
-//! writes all output in one system call. Other tasks queue frames in the connection's *outbox*.
+//! The I/O task of one connection, on the server or client side. It splits the received bytes into frames, passes
+//! requests to the service and answers to the waiting calls, and then writes all output in one system call.
 //!
 //! The service is called in this order for each read:
 //!
@@ -10,8 +9,6 @@
 //! 3. `end_of_read`, in which it processes the collected requests as a batch.
 //! 4. `answers_written`, once the output was offered to the socket, for work that the peer need not wait for. This is
 //!    also called after writes without a read.
-//!
-//! Two memory *budgets* are shared by all connections: one for unwritten output, and one for partly received frames.
 
 use std::any::Any;
 use std::future::poll_fn;
@@ -57,7 +54,6 @@ pub(crate) struct Task<S: Service> {
     io: Io,
 }
 
-/// The socket, its buffers, and the timer of its calls.
 struct Io {
     stream: SocketOrPipe,
     reader: Reader,
@@ -81,7 +77,6 @@ struct Io {
     has_yielded: bool,
 }
 
-/// Result of handling the frames of a read.
 enum DispatchOutcome {
     Done,
     /// Too much waits to be written. The remaining frames are handled when the peer has read some of it.
@@ -114,7 +109,6 @@ impl<S: Service> Task<S> {
         }
     }
 
-    /// Runs until the connection ends.
     #[expect(
         clippy::manual_async_fn,
         reason = "the future of an `async fn` has room for its arguments twice"
@@ -145,7 +139,6 @@ impl<S: Service> Task<S> {
         }
     }
 
-    /// The main loop: writes and waits for input, dispatches the frames that were read, and yields now and then.
     /// Returns why the connection must end.
     async fn serve(&mut self, session: &mut S::Session) -> CloseReason {
         loop {
@@ -157,8 +150,6 @@ impl<S: Service> Task<S> {
             if let Err(reason) = polled.await {
                 return reason;
             }
-            // Dispatch the buffered frames as a batch. If too much output piles up, wait until the peer has read some,
-            // and continue with another batch.
             loop {
                 self.service.begin_of_read(session);
                 self.io.latency_recorder.begin();
@@ -198,7 +189,6 @@ impl<S: Service> Task<S> {
         }
     }
 
-    /// Handles the complete frames that have been read.
     fn dispatch_frames(&mut self, session: &mut S::Session) -> DispatchOutcome {
         let Self {
             connection,
@@ -215,7 +205,6 @@ impl<S: Service> Task<S> {
             let is_busy = connection.in_flight() >= limits.in_flight;
             let command = match io.reader.next_frame() {
                 Ok(None) => break DispatchOutcome::Done,
-                // Fast path: the service may take a request unparsed. It only takes those with a JSON header.
                 Ok(Some(bytes)) if !is_busy && service.take_frame(session, &bytes) => {
                     frames += 1;
                     connection.set_peer_serialize(SerializeType::Json);
@@ -241,8 +230,7 @@ impl<S: Service> Task<S> {
             } else if command.code == request::INTRODUCE_CLIENT
                 && frames + connection.shared.frames.load(Ordering::Relaxed) == 1
             {
-                // A gateway (a relaying proxy) passes on its client's address. This is valid only as the connection's
-                // first frame.
+                // An introduction is valid only as the connection's first frame.
                 introduction::accept(&**service, &command, &mut answers);
             } else {
                 service.request(session, command, &mut answers);
@@ -289,8 +277,6 @@ fn refuse_as_busy(request: &Command, limit: usize, answers: &mut Answers<'_>) {
 }
 
 impl Io {
-    /// Writes the pending output, and becomes ready when something has been read. Calls `on_written` after each attempt
-    /// to write.
     fn poll_write_then_read(
         &mut self,
         connection: &Connection,
@@ -318,7 +304,6 @@ impl Io {
             }
             on_written();
             self.update_budget(connection);
-            // A graceful shutdown is complete once everything is answered and written.
             if shared.draining.load(Ordering::Acquire) && self.is_done(connection) {
                 return Poll::Ready(Err(CloseReason::Shutdown));
             }
@@ -354,8 +339,7 @@ impl Io {
         self.has_yielded
     }
 
-    /// Writes without reading, until less than half of `pause_bytes` is left. Calls `on_written` after each attempt to
-    /// write.
+    /// Writes without reading, until less than half of `pause_bytes` is left.
     fn poll_backpressure(
         &mut self,
         connection: &Connection,
@@ -384,7 +368,6 @@ impl Io {
         }
     }
 
-    /// Whether nothing is left to do: all requests and calls are answered, and all is written.
     fn is_done(&self, connection: &Connection) -> bool {
         self.output.is_empty()
             && connection.in_flight() == 0
@@ -392,8 +375,8 @@ impl Io {
             && connection.queued_bytes() == 0
     }
 
-    /// Whether to read from the socket. A server with unwritten output stops reading while that exceeds `pause_bytes`,
-    /// or the shared budget is full. During a shutdown, a connection reads only while its own calls await answers.
+    /// A server with unwritten output stops reading while that exceeds `pause_bytes`, or the shared budget is full.
+    /// During a shutdown, a connection reads only while its own calls await answers.
     fn may_read(&self, connection: &Connection) -> bool {
         if connection.shared.draining.load(Ordering::Acquire) && connection.calls() == 0 {
             return false;
@@ -404,7 +387,6 @@ impl Io {
                 && !connection.budgets().queued.is_full()
     }
 
-    /// Updates the budget and the other tasks' view of how much waits to be written.
     fn update_budget(&mut self, connection: &Connection) {
         let unwritten = self.output.len();
         // Store this even if the budget needs no update: `Connection::take_outbox` also writes this counter, so it may
@@ -469,7 +451,6 @@ impl Io {
         }
     }
 
-    /// Writes until nothing is left or the socket accepts no more.
     fn poll_write_all(
         &mut self,
         connection: &Connection,
@@ -539,8 +520,7 @@ impl Io {
         while let Ok(Ok(1..)) = timeout(LINGER_IDLE_TIMEOUT, self.stream.read(&mut unread)).await {}
     }
 
-    /// Fails timed-out calls and sets the timer to the next deadline. Returns the dead-peer timeout if the peer has
-    /// been silent for longer than that, otherwise `None`.
+    /// Returns the dead-peer timeout if the peer has been silent for longer than that.
     fn poll_deadlines(
         &mut self,
         connection: &Connection,

@@ -10,7 +10,6 @@ use tokio::net::TcpStream;
 use super::{ClientTls, ServerTls, TlsError, TlsMode};
 use crate::stream::Stream;
 
-/// An uninhabited stub: no connector exists without the feature `tls`.
 pub(crate) enum Connector {}
 
 impl Connector {

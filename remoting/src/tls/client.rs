@@ -1,5 +1,4 @@
-//! The client side of TLS: builds the rustls configuration from the settings, reloads it when the certificate files
-//! change, and performs the handshake.
+//! The client side of TLS. Certificates are reloaded when their files change.
 
 use std::io;
 use std::sync::Arc;
@@ -38,7 +37,6 @@ impl Connector {
         }))
     }
 
-    /// Performs the handshake with the server at `addr` (`host:port`).
     pub(crate) async fn connect(&self, addr: &str, stream: TcpStream) -> io::Result<Stream> {
         let host = addr.rsplit_once(':').map_or(addr, |(host, _)| host);
         let host = host
@@ -83,7 +81,6 @@ fn build_config(settings: &ClientTls) -> Result<Arc<ClientConfig>, TlsError> {
     Ok(Arc::new(config))
 }
 
-/// Chooses how the server's certificate is verified: not at all, by its chain only, or by its chain and host name.
 fn server_verifier(settings: &ClientTls) -> Result<Arc<dyn ServerCertVerifier>, TlsError> {
     if let Some(warning) = settings.unchecked_authority() {
         tracing::warn!("{warning}");

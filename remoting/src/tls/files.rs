@@ -35,7 +35,7 @@ impl<T> Reloadable<T> {
         Ok(Self { files, loaded })
     }
 
-    /// Returns the value, after calling `load` again if a file has changed. If that fails, returns the previous value.
+    /// Calls `load` again if a file has changed. If that fails, returns the previous value.
     pub(super) fn get(&self, load: impl FnOnce() -> Result<Arc<T>, TlsError>) -> Arc<T> {
         let current_times = modification_times(&self.files);
         let (previous_times, loaded) = &mut *self.loaded.lock();
@@ -64,8 +64,8 @@ fn modification_times(files: &[PathBuf]) -> Vec<Option<SystemTime>> {
     files.iter().map(time).collect()
 }
 
-/// Reads a PEM file. `setting` is the configuration key, for errors. `conversion_hint` is the error text if the file is
-/// not PEM; `FILE` in it stands for the path.
+/// `setting` is the configuration key, for errors. `conversion_hint` is the error text if the file is not PEM; `FILE`
+/// in it stands for the path.
 fn read_pem(setting: &'static str, path: &Path, conversion_hint: &str) -> Result<String, TlsError> {
     let mut bytes = std::fs::read(path).map_err(|error| TlsError::file(setting, path, error))?;
     // Keep only non-zero ASCII bytes, which is all that PEM has. This removes a byte order mark, and turns UTF-16 into
@@ -95,7 +95,6 @@ fn read_certificates(setting: &'static str, path: &Path) -> Result<Chain, TlsErr
     Ok(certificates)
 }
 
-/// Reads this side's certificate chain.
 pub(super) fn read_chain(setting: &'static str, path: &Path) -> Result<Chain, TlsError> {
     let chain = read_certificates(setting, path)?;
     if let Some(Err(error)) = chain.first().map(ParsedCertificate::try_from) {
@@ -116,7 +115,6 @@ pub(super) fn read_chain(setting: &'static str, path: &Path) -> Result<Chain, Tl
     Ok(chain)
 }
 
-/// A warning if the first certificate in this file has expired.
 pub(super) fn file_expiry_warning(path: &Path) -> Option<String> {
     expiry_warning(&read_certificates("", path).ok()?, path)
 }

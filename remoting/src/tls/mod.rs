@@ -1,8 +1,5 @@
 //! TLS settings of servers and clients, read from RocketMQ's `tls.*` configuration keys (`TlsSystemConfig` of RocketMQ
 //! 4.9.8), and their errors.
-//!
-//! Of the submodules, `files` reads PEM files, `verify` checks certificates, `server` and `client` decide which
-//! connections are encrypted, and `reading` decrypts incoming data. `absent` stands in for them in a build without TLS.
 
 #[cfg(not(feature = "tls"))]
 mod absent;
@@ -285,7 +282,6 @@ impl TlsError {
         }
     }
 
-    /// The error for a setting that needs a Cargo feature which this build lacks.
     #[cfg(not(feature = "generated-certificate"))]
     fn without(key: &'static str, feature: &str) -> Self {
         Self::unusable(

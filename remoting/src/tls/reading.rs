@@ -54,7 +54,6 @@ fn read_records<Side>(
     if read_limit < MAX_RECORD_LEN || !session.wants_read() {
         return Ok(());
     }
-    // Borrow a scratch buffer of a suitable size class from the pool.
     let mut encrypted = buffer_pool::take(buffer_pool::class_above(read_limit));
     if poll_read_buf(
         Pin::new(socket),

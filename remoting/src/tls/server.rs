@@ -40,10 +40,7 @@ pub struct Acceptor {
 
 struct Configs {
     standard: Arc<ServerConfig>,
-    /// Only on a gRPC port, for clients that send an invalid server name (SNI), which rustls would refuse. Such a name
-    /// is *masked* before rustls sees it: its extension in the ClientHello is given a type that rustls ignores. But
-    /// both sides must hash the same handshake bytes, so this configuration *unmasks* (restores the type) when it
-    /// hashes them.
+    /// Only on a gRPC port, for clients whose invalid server name (SNI) had to be masked; see the module `server_name`.
     unmasking: Option<Arc<ServerConfig>>,
 }
 
@@ -54,14 +51,13 @@ impl Configs {
                 .accept(stream)
                 .await;
         };
-        // Read the first record, the ClientHello, before rustls sees it.
         let mut record = server_name::read_record(&mut stream).await?;
         let config = if server_name::mask_if_invalid(&mut record) {
             unmasking
         } else {
             &self.standard
         };
-        // That record is gone from the socket, so feed it to rustls by hand.
+        // The ClientHello is gone from the socket, so feed it to rustls by hand.
         let mut refusal = None;
         let accept = TlsAcceptor::from(config.clone()).accept_with(stream, |connection| {
             let mut rest = &record[..];
@@ -140,7 +136,7 @@ impl Acceptor {
         Ok(Stream::Plain(stream))
     }
 
-    /// Logs the refusal of a plain connection, because the client itself sees only a closed connection.
+    /// Only this log explains the refusal: the client itself sees just a closed connection.
     fn log_plain_client(&self, stream: &TcpStream, first_byte: u8) -> io::Result<()> {
         let (peer, port) = (
             canonical_addr(stream.peer_addr()?),
@@ -208,14 +204,12 @@ fn from_files(settings: &ServerTls) -> Result<(Chain, PrivateKeyDer<'static>), T
     ))
 }
 
-/// Fails: this build cannot generate the certificate for test mode.
 #[cfg(not(feature = "generated-certificate"))]
 fn made_up() -> Result<(Chain, PrivateKeyDer<'static>), TlsError> {
     let key = "tls.test.mode.enable";
     Err(TlsError::without(key, "generated-certificate"))
 }
 
-/// Generates a self-signed certificate for test mode. Clients cannot verify it.
 #[cfg(feature = "generated-certificate")]
 fn made_up() -> Result<(Chain, PrivateKeyDer<'static>), TlsError> {
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()])

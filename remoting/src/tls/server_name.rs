@@ -89,7 +89,7 @@ pub(super) fn unmasking_provider() -> Arc<CryptoProvider> {
     PROVIDER.clone()
 }
 
-/// Wraps a suite's hash. The result is leaked, because rustls requires `'static` suites.
+/// The result is leaked, because rustls requires `'static` suites.
 fn unmasking_suite(suite: SupportedCipherSuite) -> SupportedCipherSuite {
     let unmasking = |common: &CipherSuiteCommon| CipherSuiteCommon {
         hash_provider: Box::leak(Box::new(UnmaskingHash(common.hash_provider))),
