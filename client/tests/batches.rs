@@ -47,7 +47,7 @@ async fn send(
     join_all(messages.into_iter().map(|one| producer.send_batched(one))).await
 }
 
-/// Topic and bodies of each batch that the server has received.
+/// The topic and the bodies of each batch.
 fn batches(fake: &Fake) -> Vec<(String, Vec<String>)> {
     let bodies = |batch: &Command| {
         let text = |body: &[u8]| String::from_utf8(body.to_vec()).unwrap();

@@ -49,7 +49,6 @@ async fn a_while(client: &Client) {
     }
 }
 
-/// A scripted success with this header.
 fn header(header: impl Header<'static> + 'static) -> Reply {
     Reply::With(Box::new(move |done| done.with_header(&header)))
 }

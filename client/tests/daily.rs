@@ -354,7 +354,7 @@ async fn no_message_overtakes_a_failed_one_with_its_key_and_a_shutdown_sends_the
         .build()
         .await
         .unwrap();
-    // With a known route, each send reaches its lane when it is first polled.
+    // With a known route, each send reaches its pending queue when it is first polled.
     producer.warm_up(&["topic"]).await.unwrap();
     // All three keys have one hash, and so one queue.
     let send = |key| producer.send_keyed_batched(key, Message::new("topic", "x"));

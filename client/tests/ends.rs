@@ -39,7 +39,6 @@ fn tasks() -> usize {
         .num_alive_tasks()
 }
 
-/// A client with a running producer and consumer of every kind.
 struct Everything {
     client: Client,
     producer: minimq_client::Producer,

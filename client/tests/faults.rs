@@ -12,7 +12,6 @@ use crate::support::invariants::{Invariants, one_owner_each};
 use crate::support::proxy::{Fault, Proxy};
 use crate::support::{Cluster, WAIT};
 
-/// Sends messages until it is stopped.
 struct Traffic {
     stop: Arc<AtomicBool>,
     sending: tokio::task::JoinHandle<()>,

@@ -99,7 +99,6 @@ fn assert_same_body(ours: &Command, client_id: &str, frame: &str, stock_id: &str
     assert!(ours.ext.iter().all(own), "{:?}", ours.ext);
 }
 
-/// A consumer with a WebAssembly filter.
 async fn filtered(client: &Client, filter: Filter) -> PushConsumer {
     reading(client, "CGfilter", "FilterF")
         .subscribe("FilterF", filter)

@@ -18,7 +18,6 @@ fn text(message: &Delivery) -> String {
     String::from_utf8(message.body().to_vec()).unwrap()
 }
 
-/// Number of a group's dead letters.
 async fn dead_letters(client: &Client, group: &str) -> i64 {
     let stats = client.admin().topic_stats(&format!("%DLQ%{group}")).await;
     stats.map_or(0, |stats| {
@@ -188,7 +187,6 @@ async fn hooks_get_the_results_of_handlers_in_the_order_of_their_registration() 
         })
         .collect();
     assert_eq!(*log.0.lock(), expected);
-    // Failed messages were sent back to the broker.
     WAIT.until_async("three came back", async || {
         fake.requests(request::CONSUMER_SEND_MSG_BACK).len() == 3
     })

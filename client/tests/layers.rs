@@ -1,8 +1,8 @@
-//! The files of the consumers import each other in one direction only. These tests read their source, and keep it so.
+//! The files of the consumers import each other in one direction only.
 
 use minimq_testkit::layers::{Order, SourceTree};
 
-/// The files of `src/consumer`, from the bottom up. Each may import only those before it. A folder's name stands for its `mod.rs`.
+/// The files of `src/consumer`, from the bottom up.
 const ORDER: &[&str] = &[
     "outcome",
     "failure",

@@ -144,7 +144,6 @@ async fn a_lookup_that_the_deadline_cuts_short_hides_no_earlier_cause() {
     assert!(is_first_lookup, "{error}");
 }
 
-/// A private certificate authority. All keys and certificates are PEM files in a folder.
 struct Authority {
     folder: tempfile::TempDir,
     issuer: CertifiedIssuer<'static, KeyPair>,
@@ -164,7 +163,6 @@ impl Authority {
         Some(self.folder.path().join("trust.pem"))
     }
 
-    /// Key and certificate of `name`.
     fn sign(&self, name: &str) -> [Option<PathBuf>; 2] {
         let key = KeyPair::generate().unwrap();
         let params = CertificateParams::new([name.to_owned()]).unwrap();

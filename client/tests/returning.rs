@@ -20,7 +20,6 @@ async fn unhurried(cluster: &Cluster) -> Client {
     client.build().await.unwrap()
 }
 
-/// Sends `body` to a queue of this broker.
 async fn send(cluster: &Cluster, broker: &str, body: &'static str) {
     let client = cluster.client().await;
     let queue = minimq_client::MessageQueue::new("back", broker, 0);

@@ -110,7 +110,6 @@ async fn a_body_of_four_mebibytes_passes_both_ways() {
     }
 }
 
-/// The largest frame is read whole.
 #[tokio::test]
 async fn the_largest_frame_is_answered() {
     let (_, server) = serve(Limits::default());

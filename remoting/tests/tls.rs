@@ -47,7 +47,6 @@ async fn echoes(client: &Client, server: &ServerHandle) -> Result<(), CallError>
     Ok(())
 }
 
-/// An authority and what it signs, as PEM files in a folder.
 struct Authority {
     folder: tempfile::TempDir,
     issuer: CertifiedIssuer<'static, KeyPair>,
@@ -70,7 +69,6 @@ impl Authority {
         self.folder.path().join("trust.pem")
     }
 
-    /// Key and certificate for `name`.
     fn sign(&self, name: &str) -> (PathBuf, PathBuf) {
         let key = KeyPair::generate().unwrap();
         let cert = CertificateParams::new([name.to_owned()])

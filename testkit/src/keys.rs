@@ -1,4 +1,4 @@
-//! Builds the configuration of a server (broker, name server, filter server or proxy) for a test.
+//! Builds the configuration of a server for a test.
 
 use std::fmt::Display;
 use std::path::Path;

@@ -215,7 +215,7 @@ fn is_path_char(letter: char) -> bool {
     letter.is_alphanumeric() || "_:".contains(letter)
 }
 
-/// Returns the paths in `code` that begin with `crate::` or `super::`, resolved relative to `src`.
+/// The returned paths are relative to `src`.
 fn paths_in(code: &str, module: &str) -> Vec<String> {
     let mut paths = Vec::new();
     let mut position = 0;

@@ -1,4 +1,4 @@
-//! Mounts a small private file system that a test can fill or corrupt.
+//! Mounts a small private file system that a test can fill or damage.
 
 use std::path::Path;
 use std::process::Command;

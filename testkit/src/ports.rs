@@ -67,9 +67,9 @@ pub fn unused_address() -> SocketAddr {
     ([127, 0, 0, 1], free(1)).into()
 }
 
-/// Probes a port by binding without listening. If another test spawns a child process at this moment, the child briefly
-/// inherits the socket. An inherited listening socket would keep the port busy; a socket that is only bound, with
-/// `SO_REUSEADDR`, does not.
+/// Binds without listening. If another test spawns a child process at this moment, the child briefly inherits the
+/// socket. An inherited listening socket would keep the port busy; a socket that is only bound, with `SO_REUSEADDR`,
+/// does not.
 fn is_free(port: u16) -> bool {
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_reuseaddr(true).unwrap();

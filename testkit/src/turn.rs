@@ -19,7 +19,6 @@ const SAMPLE_TIME: Duration = Duration::from_millis(150);
 /// One more test starts if the cores together were idle for this long during a sample.
 const MIN_IDLE_TIME: Duration = Duration::from_millis(50);
 
-/// The tests that have a turn.
 struct Running {
     count: usize,
     weight: usize,

@@ -91,8 +91,8 @@ impl Within {
         }
     }
 
-    /// Yields growing sleep times until the timeout. Short sleeps come first because most conditions hold almost at
-    /// once. Longer ones later leave CPU time to the code under test.
+    /// Short sleeps come first because most conditions hold almost at once. Longer ones later leave CPU time to the
+    /// code under test.
     fn backoffs(self) -> impl Iterator<Item = Duration> {
         let started = Instant::now();
         std::iter::from_fn(move || {

@@ -17,7 +17,6 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(1);
 const AFTER_ERROR: Duration = Duration::from_millis(200);
 const JOB_ERROR: &str = "the job has failed";
 
-/// The application in one member.
 #[derive(Clone)]
 pub(super) struct Application {
     pub(super) member: MemberId,

@@ -11,7 +11,6 @@ use parking_lot::Mutex;
 
 use super::scenario::{Flaw, Kind, Scenario, Seat};
 
-/// The property with a message's number.
 pub(super) const NUMBER: &str = "number";
 /// A send that took this long may have made a second attempt, and so stored two copies.
 const SLOW_SEND: Duration = Duration::from_millis(500);
@@ -42,7 +41,6 @@ enum Audience {
     Broadcast(Seat),
 }
 
-/// How one run of a job has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum End {
     Processed,
@@ -165,7 +163,6 @@ impl Ledger {
         self.note(format!("{member} has started"));
     }
 
-    /// Records that a call which ends the member has returned.
     pub(super) fn stopped(&self, member: MemberId, call: &str) {
         let mut state = self.state.lock();
         state.stopped.insert(member);
@@ -182,7 +179,6 @@ impl Ledger {
         }
     }
 
-    /// Records that a handler or worker begins with these messages.
     pub(super) fn begin(&self, member: MemberId, messages: &[Delivery]) -> Call<'_> {
         let mut state = self.state.lock();
         let calls = state.running_calls.entry(member).or_default();
@@ -384,7 +380,6 @@ pub(super) struct Call<'a> {
     pub(super) parts: Vec<Part>,
 }
 
-/// One message of a [`Call`].
 pub(super) struct Part {
     /// Index in [`State::runs`].
     run: usize,

@@ -79,7 +79,6 @@ impl Member {
     }
 }
 
-/// What a member runs.
 struct Service {
     app: Application,
     client: Client,

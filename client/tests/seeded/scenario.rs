@@ -93,7 +93,6 @@ pub(super) enum Flaw {
     Unreadable,
 }
 
-/// How a member leaves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Exit {
     Stop,

@@ -26,7 +26,6 @@ pub fn reading(client: &Client, group: &str, topic: &str) -> PushConsumerBuilder
         .start_from(StartFrom::Beginning)
 }
 
-/// A handler that records all messages.
 pub fn writing(seen: &Seen) -> impl Fn(Delivery) -> std::future::Ready<()> + Send + Sync + 'static {
     let seen = seen.clone();
     move |message| {

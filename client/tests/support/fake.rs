@@ -26,7 +26,6 @@ use tokio::sync::oneshot;
 
 use super::WAIT;
 
-/// How the fake answers a request.
 pub enum Reply {
     /// With its default answer.
     Usual,
@@ -91,7 +90,6 @@ impl Fake {
         Self::start_with(broker, ServerTls::default()).await
     }
 
-    /// The same with these TLS settings.
     pub async fn start_with(broker: &str, tls: ServerTls) -> Self {
         Self::start_at(Ipv4Addr::LOCALHOST, broker, tls)
     }
@@ -136,7 +134,6 @@ impl Fake {
         }
     }
 
-    /// Sets the only member of every group.
     pub fn member(&self, client_id: &str) {
         self.members(&[client_id]);
     }
@@ -149,7 +146,6 @@ impl Fake {
         *self.state.filters.lock() = on;
     }
 
-    /// Adds another fake to the routes as a filter server.
     pub fn add_filter_server(&self, other: &Fake) {
         self.state
             .other_filter_servers
@@ -191,7 +187,6 @@ impl Fake {
         *self.state.wants_upload.lock() = true;
     }
 
-    /// A builder for a client of this fake.
     pub fn client_builder(&self) -> ClientBuilder {
         Client::builder().name_servers(self.addr.to_string())
     }
@@ -210,7 +205,6 @@ impl Fake {
             .await
     }
 
-    /// Answers requests with this code by `script`.
     pub fn script(&self, code: i32, script: impl FnMut(&Command) -> Reply + Send + 'static) {
         self.state.scripts.lock().insert(code, Box::new(script));
     }
@@ -238,7 +232,6 @@ impl Fake {
         find().unwrap()
     }
 
-    /// Number of held pulls.
     pub fn held(&self) -> usize {
         self.state.held.lock().len()
     }
@@ -285,7 +278,6 @@ impl Fake {
         self.state.requests.lock().clone()
     }
 
-    /// All requests with this code so far.
     pub fn requests(&self, code: i32) -> Vec<Command> {
         let all = self.state.requests.lock();
         all.iter().filter(|one| one.code == code).cloned().collect()

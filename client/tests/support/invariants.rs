@@ -37,7 +37,6 @@ impl Invariants {
         sent.is_ok()
     }
 
-    /// Records a delivery.
     pub fn deliver(&self, delivery: &Delivery) {
         let body = String::from_utf8_lossy(delivery.body()).into_owned();
         self.0.lock().ledger.deliver(body);

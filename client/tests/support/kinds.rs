@@ -144,7 +144,6 @@ impl Member {
     }
 }
 
-/// Waits for an event for which `wanted` returns true.
 pub async fn event(mut events: ConsumerEvents, wanted: impl Fn(&ConsumerEvent) -> bool) {
     let find = async { while !wanted(&events.next().await.expect("more events")) {} };
     tokio::time::timeout(WAIT.0, find)
@@ -152,7 +151,6 @@ pub async fn event(mut events: ConsumerEvents, wanted: impl Fn(&ConsumerEvent) -
         .expect("the event comes");
 }
 
-/// Waits for a problem with such an error.
 pub async fn problem(events: ConsumerEvents, wanted: fn(&Error) -> bool) {
     event(events, |event| matches!(event, ConsumerEvent::Problem(ConsumerProblem { error, .. }) if wanted(error))).await;
 }

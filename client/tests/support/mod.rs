@@ -26,7 +26,6 @@ pub struct Cluster {
     local: LocalCluster,
     port: u16,
     second_port: u16,
-    /// Additional broker settings.
     settings: Vec<String>,
     /// The broker's address in routes.
     host: &'static str,
@@ -40,7 +39,6 @@ impl Cluster {
         Self::start_with(&[]).await
     }
 
-    /// Starts a cluster with additional broker settings.
     pub async fn start_with(settings: &[(&str, &str)]) -> Self {
         Self::start_known_by("127.0.0.1", settings).await
     }
@@ -88,7 +86,6 @@ impl Cluster {
         self.start_broker().await;
     }
 
-    /// Starts a second broker.
     pub async fn start_second_broker(&mut self) {
         self.run_broker("broker-b", self.second_port).await;
     }
@@ -113,7 +110,6 @@ impl Cluster {
         self.local.stop_broker("broker-b").await;
     }
 
-    /// Starts a slave of the first broker.
     pub async fn start_slave(&self) -> LocalBroker {
         let role = ["brokerName=broker-a", "brokerRole=SLAVE", "brokerId=1"];
         LocalBroker::start(self.keys("slave", 0).with(role)).await
@@ -147,7 +143,6 @@ impl Cluster {
         self.local.name_servers().join(";")
     }
 
-    /// The cluster's temporary folder.
     pub fn folder(&self) -> &std::path::Path {
         self.local.folder()
     }
@@ -167,12 +162,10 @@ impl Cluster {
         self.filter_server_at(0).await
     }
 
-    /// The same on this port.
     pub async fn filter_server_at(&self, port: u16) -> minimq_filtersrv::Running {
         self.filter_server_with(&format!("listenPort={port}")).await
     }
 
-    /// The same with this `key=value`.
     pub async fn filter_server_with(&self, key: &str) -> minimq_filtersrv::Running {
         // In debug builds filters are slow.
         let keys = Keys::filter_server(&self.broker_addr())

@@ -25,7 +25,6 @@ pub enum Fault {
     Down,
 }
 
-/// Forwards connections to `target`.
 pub struct Proxy {
     addr: SocketAddr,
     fault: watch::Sender<Fault>,
@@ -63,7 +62,6 @@ impl Proxy {
         }
     }
 
-    /// The address for clients.
     pub fn addr(&self) -> SocketAddr {
         self.addr
     }

@@ -31,7 +31,6 @@ pub const DEFER: i32 = 5;
 pub const FORGET: i32 = 6;
 /// Answered with a body that makes the frame too long.
 pub const TOO_LONG: i32 = 7;
-/// Panics.
 pub const PANIC: i32 = 9;
 /// `end_of_read` waits for the test.
 pub const BLOCK: i32 = 8;
@@ -153,7 +152,6 @@ impl Service for Probe {
     }
 }
 
-/// Starts a server with a probe on a free port.
 pub fn serve(limits: Limits) -> (Arc<Probe>, ServerHandle) {
     serve_with(ServerConfig { limits, ..local() })
 }
@@ -168,7 +166,6 @@ pub fn local() -> ServerConfig {
     ServerConfig::new("127.0.0.1:0".parse().unwrap())
 }
 
-/// A request with that opaque.
 pub fn request(code: i32, opaque: i32, body: &'static [u8]) -> Command {
     let mut request = Command::request(code).with_body(body);
     request.opaque = opaque;
