@@ -356,38 +356,17 @@ impl ProducerState {
         let route = self
             .route_with_deadline(&outgoing.topic, attempts.deadline)
             .await?;
+        let required_queue = self
+            .required_queue(&route, outgoing, target, attempts)
+            .await?;
         let last_broker = attempts.brokers.last().map(String::as_str);
-        // Deduplication may dictate the queue: that of an earlier attempt, or one at the broker responsible for the
-        // deduplication id.
-        let required_queue = match target {
-            _ if attempts.pinned_to_queue => attempts.maybe_stored_in.clone(),
-            SendTarget::Any => {
-                self.dedup_queue(&route, outgoing, attempts.deadline)
-                    .await?
-            }
-            _ => None,
-        };
         let queue = match &required_queue {
             Some(queue) => queue,
             None => self.choose_queue(&route, &outgoing.topic, target, last_broker)?,
         };
-        // If the master is hung, refresh the route first, since it may have been replaced.
-        let is_hung = self.hung_brokers.contains(&queue.broker_name);
-        if is_hung {
-            self.refresh_route(&outgoing.topic, attempts.remaining() / 3)
-                .await;
-        }
-        let addr = match route
-            .broker(&queue.broker_name)
-            .and_then(|addrs| addrs.get(&0))
-        {
-            Some(addr) if !is_hung => addr.clone(),
-            _ => {
-                self.core
-                    .master_by(attempts.deadline, &outgoing.topic, &queue.broker_name)
-                    .await?
-            }
-        };
+        let addr = self
+            .master_address(&route, &outgoing.topic, queue, attempts)
+            .await?;
         attempts.record_queue(queue);
         let can_fail_over = matches!(target, SendTarget::Any)
             && required_queue.is_none()
@@ -448,6 +427,46 @@ impl ProducerState {
         }
         let may_resend_unconfirmed = !matches!(target, SendTarget::Queue(_));
         self.evaluate_attempt(&addr, result, attempts, may_resend_unconfirmed)
+    }
+
+    /// Deduplication may dictate the queue: that of an earlier attempt, or one at the home set of the deduplication id.
+    async fn required_queue(
+        &self,
+        route: &Route,
+        outgoing: &Outgoing,
+        target: &SendTarget<'_>,
+        attempts: &SendAttempts,
+    ) -> Result<Option<MessageQueue>> {
+        match target {
+            _ if attempts.pinned_to_queue => Ok(attempts.maybe_stored_in.clone()),
+            SendTarget::Any => self.dedup_queue(route, outgoing, attempts.deadline).await,
+            _ => Ok(None),
+        }
+    }
+
+    /// If the master is hung, refreshes the route first, since it may have been replaced.
+    async fn master_address(
+        &self,
+        route: &Route,
+        topic: &str,
+        queue: &MessageQueue,
+        attempts: &SendAttempts,
+    ) -> Result<String> {
+        let is_hung = self.hung_brokers.contains(&queue.broker_name);
+        if is_hung {
+            self.refresh_route(topic, attempts.remaining() / 3).await;
+        }
+        match route
+            .broker(&queue.broker_name)
+            .and_then(|addrs| addrs.get(&0))
+        {
+            Some(addr) if !is_hung => Ok(addr.clone()),
+            _ => {
+                self.core
+                    .master_by(attempts.deadline, topic, &queue.broker_name)
+                    .await
+            }
+        }
     }
 
     /// Counts an attempt towards the retry limit. With `retry_if_unconfirmed`, turns an unconfirmed receipt into a
