@@ -1,11 +1,6 @@
-//! Detects holes in the archive, the long-term storage to which the broker copies a topic's messages in segments. Each
-//! segment covers a range of the commit log and is read in blocks.
+//! Detects holes in the archive. Readers get an error at a hole, so that no message is skipped silently.
 //!
-//! A *gap* is a range of queue offsets that is in no segment. Some gaps are expected: the broker records the messages
-//! that it knows to be lost, for example because they were corrupt. Readers skip those. A *hole* is a gap that no
-//! recorded loss explains. Readers get an error there, so that no message is skipped silently.
-//!
-//! Losses are normally recorded with their queue offsets, which makes the distinction exact. Release 0.1.3 records only
+//! Losses are normally recorded with their queue offsets, so any other gap is a hole. Earlier releases record only
 //! their count (*unlocated* losses). For such a topic, `exceeds_recorded_losses` has to judge a gap by its position and
 //! size.
 
@@ -45,7 +40,6 @@ impl Hole {
 }
 
 impl ArchiveReads {
-    /// Awaits the read of a block, and fails if that would skip a hole.
     pub(super) async fn read_unless_in_hole(
         &self,
         topic: &str,
@@ -69,7 +63,7 @@ impl ArchiveReads {
         Ok(block)
     }
 
-    /// Returns whether there is a hole at an offset that the archive should have, and updates [`Self::holes`].
+    /// Also updates [`Self::holes`].
     pub(crate) async fn check_and_record_hole(
         &self,
         topic: &str,
@@ -85,7 +79,6 @@ impl ArchiveReads {
         Ok(is_hole)
     }
 
-    /// The most recently detected hole of each topic that has one.
     pub(crate) fn holes(&self) -> BTreeMap<String, Hole> {
         self.holes.lock().clone()
     }
@@ -99,9 +92,8 @@ impl ArchiveReads {
             .unwrap_or_default();
         let offsets = self.offsets(topic_name, position.queue_id);
         let offset = entry.losses.skip_lost(position.queue_id, position.offset);
-        // An offset at or beyond the archive's end is no hole in two cases: archiving is off for the topic (its archive
-        // retention, `hours`, is 0), or the offset was reached by skipping a recorded loss. The reader then continues
-        // in the local commit log.
+        // An offset at or beyond the archive's end is no hole in two cases: archiving is off for the topic, or the
+        // offset was reached by skipping a recorded loss. The reader then continues in the local commit log.
         let continues_in_local_log =
             offset >= offsets.end && (entry.hours == 0 || offset > position.offset);
         if continues_in_local_log || offsets.is_empty() || position.offset < offsets.start {
@@ -145,7 +137,6 @@ impl ArchiveReads {
             .await?
         {
             None => Ok(false),
-            // `skipped_to` is recorded, and the gap begins at or after it.
             Some(Gap::After(segment_end)) if (1..=segment_end).contains(&entry.skipped_to) => {
                 Ok(true)
             }

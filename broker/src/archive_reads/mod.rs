@@ -1,13 +1,5 @@
-//! Reads messages from the archive, the long-term tier in S3 or a folder. The store's reader calls this service for
-//! offsets that its local queues no longer have. A topic is archived as segments (objects), which consist of blocks
-//! (runs of one queue's records). Messages below a topic's low watermark have expired or were purged.
-//!
-//! | module | what |
-//! |---|---|
-//! | `waits` | how threads wait for the archive, and for how long |
-//! | `holes` | offsets that no segment has, at which readers stop |
-//! | `search` | messages by log offset and by key |
-//! | `times` | store times for statistics, which must not depend on the archive |
+//! Reads messages from the archive. The store's reader calls this service for offsets that its local queues no longer
+//! have. A segment is read in *blocks*, which are runs of one queue's records.
 
 mod holes;
 mod search;
@@ -45,13 +37,11 @@ const FREE_BYTES_PER_SPILLED_BYTE: u64 = 16;
 pub(crate) struct ArchiveReads {
     /// `None` without `archiveLocation`.
     reader: Option<Reader>,
-    /// Each topic's list of segments (the archive's objects), and its archived queue offsets.
     archived: Arc<ArchiveTable>,
     low_watermarks: Arc<LowWatermarks>,
     stopping: CancellationToken,
     waits: BlockingReads,
     stats_wait_budget: Mutex<times::WaitBudget>,
-    /// The most recently detected hole (missing offsets not recorded as lost) of each topic.
     holes: Mutex<BTreeMap<String, Hole>>,
 }
 
@@ -88,12 +78,10 @@ impl ArchiveReads {
         self.reader.as_ref().map(Reader::stats).unwrap_or_default()
     }
 
-    /// Why a recent read has failed.
     pub(crate) fn failure(&self) -> Option<String> {
         self.reader.as_ref()?.failure()
     }
 
-    /// Returns a warning if the cache is too small for the queues that are being read.
     pub(crate) fn cache_warning(&self) -> Option<String> {
         let text = "archived messages are downloaded several times, because the cache is too small: raise archiveCacheBytes to 2 MiB \
                     for each queue that is read at once, and restart the broker";
@@ -129,7 +117,6 @@ impl ArchiveReads {
         }
     }
 
-    /// Blocks the current thread until `read` completes or times out.
     fn block_on_read<T>(
         &self,
         timeout: Duration,
@@ -147,7 +134,7 @@ impl ArchiveReads {
         })
     }
 
-    /// The segments above a topic's low watermark. Expired segments are left out, so that a corrupt one cannot stop
+    /// The segments above a topic's low watermark. Expired segments are left out, so that a damaged one cannot stop
     /// readers.
     pub(crate) fn unexpired<'a>(&self, name: &'a str, segments: &'a [Segment]) -> Topic<'a> {
         let low_watermark = self.low_watermarks.log_offset(name);
@@ -172,8 +159,7 @@ impl ArchiveReads {
             .await
     }
 
-    /// The block (a run of one queue's records) with the first record at or after a queue offset. Fails if that would
-    /// skip missing messages that are not recorded as lost.
+    /// The block with the first record at or after a queue offset. Fails if that would skip a hole.
     async fn block_from(
         &self,
         name: &str,
@@ -309,7 +295,6 @@ fn record_of(block: &Block, entry: &Entry) -> ArchivedRecord {
     }
 }
 
-/// A failure of the archive, as the store's reader reports it.
 pub(crate) fn archive_read_error(error: io::Error) -> StoreError {
     StoreError::io("the archive", "read", error)
 }

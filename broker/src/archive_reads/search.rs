@@ -1,6 +1,5 @@
-//! Looks up messages by commit log offset and by key in the archive, the broker's long-term tier. The archive stores
-//! each topic as segments that cover a range `from..to` of log offsets, so a lookup by offset may have to try several
-//! topics. Messages below a topic's low watermark have expired or were purged, and are not returned.
+//! Looks up archived messages by log offset and by key. Segments belong to topics, so a lookup by offset may have to
+//! try several topics. Messages below a topic's low watermark are not returned.
 
 use std::io;
 use std::time::Duration;
@@ -18,7 +17,6 @@ use super::{ARCHIVE_READ_TIMEOUT, ArchiveReads};
 
 /// Just below the 15 s for which the Java client waits for a query by key.
 const KEY_QUERY_TIMEOUT: Duration = Duration::from_secs(14);
-/// Maximum number of topics that are searched concurrently for a log offset.
 const MAX_CONCURRENT_TOPICS: usize = 16;
 
 impl ArchiveReads {
@@ -65,7 +63,7 @@ impl ArchiveReads {
         }
         let mut topics = self.archived.topics();
         topics.retain(|topic| self.may_contain(topic, log_offset));
-        // One topic's corrupt segment must not hide another topic's message.
+        // One topic's damaged segment must not hide another topic's message.
         let mut failure = None;
         for topics in topics.chunks(MAX_CONCURRENT_TOPICS) {
             for found in
@@ -98,7 +96,6 @@ impl ArchiveReads {
             .await
     }
 
-    /// Whether a topic has archived messages below a log offset.
     pub(crate) fn has_below(&self, topic: &str, log_offset: i64) -> bool {
         let segments = self.archived.segments(topic);
         segments

@@ -1,6 +1,5 @@
-//! Looks up the store time of a message for metrics and admin statistics. An old message may exist only in the archive:
-//! object storage that holds each topic as a sequence of *segments*. These lookups are frequent and must keep working
-//! when that storage is down, so they wait for it briefly or not at all, and otherwise estimate the time.
+//! Looks up the store time of a message for metrics and admin statistics. These lookups are frequent and must keep
+//! working when the archive is down, so they wait for it briefly or not at all, and otherwise estimate the time.
 
 use std::time::Duration;
 
@@ -15,7 +14,6 @@ use super::ArchiveReads;
 const MAX_WAIT_PER_PERIOD: Duration = Duration::from_secs(1);
 const PERIOD: Duration = Duration::from_secs(5);
 
-/// How long statistics have waited in the present period.
 #[derive(Debug, Default)]
 pub(super) struct WaitBudget {
     period_start: Duration,
@@ -59,7 +57,6 @@ impl ArchiveReads {
             return Ok(Some(local));
         }
         let estimate = self.estimate(topic, queue_id, offset);
-        // `boot_time` is a monotonic clock.
         let started = boot_time();
         let remaining = self.stats_wait_budget.lock().remaining(started);
         if estimate.is_none() || remaining.is_zero() {

@@ -1,6 +1,6 @@
-//! Lets synchronous code block on a read of the archive (old messages in object storage), with a thread limit and a
-//! circuit breaker. The broker's metadata writes need threads from the same blocking pool, so a stalled archive may
-//! occupy only a few of them, and only briefly.
+//! Lets synchronous code block on a read of the archive, with a thread limit and a circuit breaker. The broker's
+//! metadata writes need threads from the same blocking pool, so a stalled archive may occupy only a few of them, and
+//! only briefly.
 
 use std::io;
 use std::pin::{Pin, pin};
@@ -41,8 +41,7 @@ impl Default for BlockingReads {
 }
 
 impl BlockingReads {
-    /// Blocks until `read` completes or times out. `progress` returns a counter that changes whenever the archive
-    /// answers a read.
+    /// `progress` returns a counter that changes whenever the archive answers a read.
     pub(super) fn wait<T>(
         &self,
         timeout: Duration,

@@ -1,13 +1,9 @@
-//! Implements `mqadmin archive adopt`, by which an operator makes this broker the owner (the only writer) of its
-//! archive, the object storage for old messages. That is needed after a restore from a backup, or after metadata or
-//! objects were lost.
+//! Implements `mqadmin archive adopt`, by which an operator makes this broker the owner of its archive. That is needed
+//! after a restore from a backup, or after metadata or objects were lost.
 //!
-//! The archive has three kinds of objects. A *segment* holds a topic's messages from the commit log offsets `from..to`.
-//! A *manifest* holds a topic's metadata. The *marker* holds the owner's id. The broker lists each topic's segments in
-//! its *journal*, its replicated metadata log.
-//!
-//! Adoption repairs those lists to match the stored objects, and rewrites the marker. A previous owner then finds a
-//! different id there, and becomes read-only. If the marker was not this broker's before, the adoption is a *takeover*.
+//! Adoption repairs the segment lists to match the stored objects, and rewrites the marker. A previous owner then finds
+//! a different id there, and becomes read-only. If the marker was not this broker's before, the adoption is a
+//! *takeover*.
 //!
 //! A list and the objects can differ in three ways:
 //!
@@ -33,7 +29,6 @@ use super::marker::{MARKER, encode_marker, new_owner_id};
 use super::relist::Repair;
 use super::{Archiver, SHORT_TIMEOUT};
 
-/// Limits a manifest's list of abandoned segments.
 const MAX_ABANDONED: usize = 10_000;
 const DISPATCH_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -70,7 +65,7 @@ impl Archiver {
         // Phase 1: plan and validate the repair of each topic's list, without changing anything.
         let mut repairs = Vec::new();
         for (topic, objects) in &mut objects {
-            // Retired segments await deletion, and must not be listed again.
+            // Retired segments must not be listed again.
             let retired = self.entry(topic).retired;
             objects.retain(|object| !retired.contains_key(&object.upload_id));
             if self.log.tables().topics.contains(topic) {
@@ -192,7 +187,6 @@ impl Archiver {
     fn check_repair(&self, repair: &Repair, has_marker: bool) -> Result<(), Refusal> {
         let topic = &repair.topic;
         let tables = self.log.tables();
-        // The commit log no longer has the segment's start, and the segment has not expired.
         let is_only_copy = |segment: &Segment| {
             segment.from < self.store.log().min_offset().get()
                 && segment.to > tables.low_watermarks.log_offset(topic)

@@ -1,6 +1,5 @@
-//! The first step of expiry in the archive, the long-term storage that holds each topic as a sequence of *segments*.
-//! Finds the segments that are older than their topic's retention time, and raises the topic's low watermark past them,
-//! which hides their messages from readers.
+//! The first step of expiry in the archive: raises a topic's low watermark past the segments that are older than its
+//! retention time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,7 +36,7 @@ impl Archiver {
         (last.to > self.log.tables().low_watermarks.log_offset(topic)).then_some(*last)
     }
 
-    /// The next offset of each queue after a segment. If the segment is missing or corrupt, uses the start offsets of
+    /// The next offset of each queue after a segment. If the segment is missing or damaged, uses the start offsets of
     /// the next segment. Without a next segment, uses the ends of the archived offsets in the broker's metadata.
     async fn offsets_after(
         &self,
@@ -59,10 +58,9 @@ impl Archiver {
             .collect())
     }
 
-    /// Raises the topic's low watermark past its expired segments. Works even if the topic has no retention time of its
-    /// own (`reserve.time`), or if segments are corrupt.
+    /// Works even if the topic has no retention time of its own (`reserve.time`), or if segments are damaged.
     pub(super) async fn raise_low_watermark(self: &Arc<Self>, topic: &str) -> Result<(), Refusal> {
-        // Do nothing until this broker has the current cluster-wide settings, which may have a longer retention time.
+        // Do nothing until this broker has the current catalog, which may have a longer retention time.
         if !self.log.catch_up.is_current() {
             return Ok(());
         }

@@ -1,10 +1,6 @@
-//! The master's audit of the archive, the long-term storage that holds segments of messages and a manifest (metadata
-//! object) for each topic. The audit compares the segment list in the broker's metadata with the stored objects, and
-//! repairs what it can without declaring any message lost. It runs when the broker becomes master, when a new fault is
-//! detected, and often enough that a lost recent segment can still be rebuilt from the commit log.
-//!
-//! A *fault* is a missing or corrupt segment, or a *hole*: queue offsets that should be archived, but are in no
-//! segment. `check_owner` reads the archive's owner id, and fails unless this broker's set owns the archive.
+//! The master's audit of the archive. It compares the segment lists with the stored objects, and repairs what it can
+//! without declaring any message lost. It runs when the broker becomes master, when a new fault is detected, and often
+//! enough that a lost recent segment can still be rebuilt from the commit log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,18 +17,16 @@ use super::Archiver;
 use super::rounds::{Backoff, Job};
 
 const AUDIT_INTERVAL: Duration = Duration::from_secs(3600);
-/// Minimum backoff after a failed audit.
 const MIN_BACKOFF: Duration = Duration::from_secs(1);
 /// The backoff is this multiple of the failed audit's duration, because nothing is uploaded during an audit.
 const BACKOFF_FACTOR: u32 = 10;
 /// The placeholder topic under which a failure of the object listing is reported.
 const ALL_TOPICS: &str = "";
 
-/// The scheduling state that is kept between audits.
 #[derive(Default)]
 pub(super) struct Audit {
     next_due: Option<Instant>,
-    /// The corrupt objects, and the topics with missing offsets, that the last audit knew of.
+    /// The damaged objects, and the topics with holes, that the last audit knew of.
     known_faults: BTreeSet<String>,
     /// Whether [`Archiver::audit_without_archived_topics`] has listed the objects. `backoff` paces its retries.
     has_listed: bool,
@@ -40,7 +34,6 @@ pub(super) struct Audit {
 }
 
 impl Archiver {
-    /// Audits all archived topics if the interval has passed or a new fault has appeared, and schedules the next audit.
     pub(super) async fn audit_if_due(self: &Arc<Self>, audit: &mut Audit) -> Result<(), Refusal> {
         let mut faults = BTreeSet::from_iter(self.reads.holes().into_keys());
         faults.extend(self.state.lock().corrupt_segments.keys().cloned());
@@ -50,7 +43,7 @@ impl Archiver {
             || !faults.is_subset(&audit.known_faults);
         // Forget repaired faults, so that their return counts as new.
         audit.known_faults.retain(|fault| faults.contains(fault));
-        // Skip the audit if it is not due, or if this is a new master whose consume queues are still incomplete.
+        // A new master's consume queues may still be incomplete.
         if !is_due || self.log.awaits_messages() {
             return Ok(());
         }
@@ -95,7 +88,6 @@ impl Archiver {
     /// manifests behind, so it lists the objects once to find those. A failure is retried, but not reported.
     pub(super) async fn audit_without_archived_topics(&self, audit: &mut Audit) {
         audit.next_due = None;
-        // `Marked`: this broker has written its owner id to the archive.
         let is_owner = self
             .archived
             .owner()
@@ -130,7 +122,7 @@ impl Archiver {
         }
     }
 
-    /// Adds the stored `objects` that fill gaps to the topic's segment list, and then rebuilds missing or corrupt
+    /// Adds the stored `objects` that fill gaps to the topic's segment list, and then rebuilds missing or damaged
     /// segments from the commit log (`refill`).
     async fn audit_topic(
         self: &Arc<Self>,
@@ -160,8 +152,8 @@ impl Archiver {
         self.refill(topic, &to_rebuild).await
     }
 
-    /// Rechecks the known holes (missing offsets), and forgets the repaired ones. Never waits: the reads continue, and
-    /// a later round finds their results in the cache.
+    /// Rechecks the known holes, and forgets the repaired ones. Never waits: the reads continue, and a later round
+    /// finds their results in the cache.
     pub(super) fn forget_repaired_holes(&self) {
         for (topic, hole) in self.reads.holes() {
             // Called for its side effect: the check removes a repaired hole from the list.

@@ -1,6 +1,4 @@
-//! Measures a topic's upload backlog: the messages in the commit log that are not yet in the archive, the long-term
-//! storage to which they are uploaded in *segments*. The backlog is counted incrementally from consume queue entries,
-//! each of which is read once.
+//! Measures a topic's backlog. It is counted incrementally from consume queue entries, each of which is read once.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -20,7 +18,7 @@ pub(super) struct Backlog {
     pub(super) from: i64,
     /// The commit log offset of the first unarchived message.
     pub(super) first_log_offset: i64,
-    /// The store time of that message, or `None` if it is corrupt.
+    /// The store time of that message, or `None` if it is damaged.
     pub(super) first_ms: Option<i64>,
     pub(super) messages: i64,
     /// The size of the backlog. Counting stops once it would fill a segment.
@@ -57,7 +55,6 @@ impl Archiver {
         let mut oldest_message = None;
         backlog.messages = 0;
         for queue in self.store.queues().of_topic(topic) {
-            // Skip a queue whose last record ends before the backlog begins.
             if queue.physical_end() <= from {
                 continue;
             }
@@ -95,9 +92,9 @@ impl Archiver {
         Ok((backlog.first_log_offset < dispatched).then_some(backlog))
     }
 
-    /// A cursor at a queue's first entry from a log offset on. Filler entries (placeholders without a record) normally
-    /// stand for lost messages. But a slave also writes them for messages that were restored from the archive, so
-    /// fillers at already archived offsets are skipped.
+    /// A cursor at a queue's first entry from a log offset on. Fillers normally stand for lost messages. But a slave
+    /// also writes them for messages that were restored from the archive, so fillers at already archived offsets are
+    /// skipped.
     pub(super) fn cursor_at(
         &self,
         queue: Arc<ConsumeQueue>,

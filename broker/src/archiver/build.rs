@@ -1,6 +1,5 @@
-//! Builds a topic's next *segment* in memory: an object for the archive (long-term storage) with the topic's records
-//! from one range of the commit log. Records are read in log order and then grouped by queue, because reading one queue
-//! after the other would read the same part of the log once for each queue.
+//! Builds a topic's next segment in memory. Records are read in log order and then grouped by queue, because reading
+//! one queue after the other would read the same part of the log once for each queue.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -17,17 +16,14 @@ use super::Archiver;
 
 /// Maximum records in one read. A record is a slice of a larger read buffer, and keeps that buffer in memory.
 const MAX_RECORDS_PER_READ: usize = 256;
-/// A read also ends after this many bytes.
 const MAX_BYTES_PER_READ: usize = 1 << 20;
 
-/// A segment that is not uploaded yet.
 pub(super) struct BuiltSegment {
     /// The log offset up to which the topic was archived when this segment was built.
     pub(super) previous_end: i64,
     pub(super) log_range: Range<i64>,
-    /// `None` if all records in the range are corrupt.
+    /// `None` if all records in the range are damaged.
     pub(super) segment: Option<Segment>,
-    /// The bytes of the object.
     pub(super) parts: Vec<Bytes>,
     /// The offset range of each queue that has messages in the segment.
     pub(super) queues: Vec<(i32, Range<i64>)>,
@@ -35,13 +31,11 @@ pub(super) struct BuiltSegment {
     pub(super) corrupt: Vec<QueueRange>,
 }
 
-/// The records collected from one queue for a segment.
 struct QueueBuffer {
     queue_id: i32,
     cursor: QueueCursor,
     offsets: Range<i64>,
     records: Vec<u8>,
-    /// The length of each record in `records`.
     lengths: Vec<usize>,
     /// The queue offset after the last intact record.
     intact_end: i64,
@@ -49,7 +43,6 @@ struct QueueBuffer {
 }
 
 impl QueueBuffer {
-    /// Records the offsets between the last intact record and `offset` as corrupt.
     fn record_corruption_before(&mut self, offset: i64) {
         if self.intact_end < offset {
             self.corrupt.push(QueueRange {
@@ -82,7 +75,7 @@ impl Archiver {
         let repairs_before = reader.corrected_entries();
         let mut buffers = self.empty_buffers(topic, within.start)?;
         let log_range = self.fill_buffers(&mut buffers, log_limit, max_bytes)?;
-        // Verify the consume queue entry at which each cursor has stopped. If one is corrupt, the store repairs it and
+        // Verify the consume queue entry at which each cursor has stopped. If one is damaged, the store repairs it and
         // increments `corrected_entries`.
         buffers
             .iter()
@@ -97,8 +90,7 @@ impl Archiver {
         let Some(log_range) = log_range else {
             return Ok(None);
         };
-        // Encode the records queue by queue. The segment's index needs the end offset of every archived queue, even of
-        // those without a record in it.
+        // The segment's index needs the end offset of every archived queue, even of those without a record in it.
         let mut ends: BTreeMap<i32, i64> = archived_queues
             .into_iter()
             .map(|(id, offsets)| (id, offsets.end))
@@ -144,7 +136,6 @@ impl Archiver {
         Ok(Some(built))
     }
 
-    /// Creates a buffer for each queue with messages from the log offset `from` on, sorted by queue id.
     fn empty_buffers(&self, topic: &str, from: i64) -> Result<Vec<QueueBuffer>, StoreError> {
         let mut queues = self.store.queues().of_topic(topic);
         queues.retain(|queue| queue.physical_end() > from);
@@ -192,7 +183,6 @@ impl Archiver {
         }
         let mut log_range = None;
         while remaining_bytes > 0 && !heads.is_empty() {
-            // Choose the records for one read.
             let mut locations = Vec::new();
             let mut queue_positions = Vec::new();
             let mut bytes = 0;
@@ -209,7 +199,6 @@ impl Archiver {
                 bytes += length;
             }
             remaining_bytes = remaining_bytes.saturating_sub(bytes);
-            // Read them, verify each against its queue entry (`None` = corrupt), and add it to its queue's buffer.
             let records = sparse_records(&self.store, &locations)?;
             for ((record, (index, offset)), (at, _)) in
                 records.into_iter().zip(queue_positions).zip(locations)
@@ -219,7 +208,7 @@ impl Archiver {
                     self.store
                         .reader()
                         .checked_record(buffer.cursor.queue(), offset, record)?;
-                // A corrupt record extends the log range by only one byte: the length in its entry may be wrong, and
+                // A damaged record extends the log range by only one byte: the length in its entry may be wrong, and
                 // the range must not cover the next record.
                 let length = record.as_ref().map_or(1, Bytes::len);
                 log_range.get_or_insert(at.get()..at.get()).end = at.get() + length as i64;

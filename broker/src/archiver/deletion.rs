@@ -1,8 +1,5 @@
-//! Deletes expired segments from the archive, the long-term message storage in an object store or folder. A *segment*
-//! is one object with messages of one topic.
-//!
-//! Expiry first *retires* a segment: a metadata record in the commit log removes it from its topic's segment list. This
-//! file then deletes the object. If that fails, the segment stays retired and is retried with the topic's next batch.
+//! Deletes the objects of retired segments. If that fails, a segment stays retired and is retried with its topic's next
+//! batch.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +21,6 @@ const DELETION_DELAY: Duration = Duration::from_secs(60);
 /// Limit for one topic, so that deleting a large topic does not starve the others.
 const MAX_DELETIONS_PER_ROUND: usize = 64;
 
-/// The current deletion batch of each topic.
 pub(super) type Deletions = BTreeMap<String, DeletionBatch>;
 
 /// The segments of one topic that were retired when the batch was created, and whose deletion has not been tried yet.
@@ -38,7 +34,6 @@ pub(super) struct DeletionBatch {
 }
 
 impl Archiver {
-    /// Drops finished batches, and starts a batch for each topic that has retired segments and no batch.
     pub(super) fn collect_deletion_batches(&self, deletions: &mut Deletions) {
         deletions.retain(|_, batch| !batch.segments.is_empty());
         for topic in self.archived.topics() {
@@ -57,7 +52,6 @@ impl Archiver {
                     });
             }
         }
-        // Clear the reported deletion errors of topics that have nothing left to delete.
         self.retain_job_errors(Job::Deletion, |topic| deletions.contains_key(topic));
     }
 

@@ -1,11 +1,9 @@
-//! The master's task that expires messages in the archive (long-term storage). A *segment* is one archived object with
-//! messages of one topic. The *journal* (the broker's replicated metadata) lists each topic's segments, and
-//! a *manifest* in the archive holds the topic's metadata there.
+//! The master's task that expires messages in the archive.
 //!
 //! A segment goes through three steps:
-//! 1. It *expires*: the topic's low watermark passes it, which hides its messages. During a *grace period* they can
-//!    still be recovered, unless an operator has *purged* them.
-//! 2. It is *retired*: removed from the journal's segment list.
+//! 1. It expires: the topic's low watermark passes it. During the grace period its messages can still be recovered,
+//!    unless an operator has purged them.
+//! 2. It is retired.
 //! 3. Its object is deleted.
 
 use std::collections::BTreeSet;
@@ -29,14 +27,11 @@ const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
 const GRACE_STEPS: u32 = 24;
 
 impl Archiver {
-    /// Runs expiry and deletion until the broker stops.
     pub(super) async fn run_expiry_loop(self: &Arc<Self>) {
         let mut deletions = Deletions::default();
         let mut delay = ROUND_INTERVAL;
         while sleep_unless_stopping(&self.stopping, delay).await {
             delay = ROUND_INTERVAL;
-            // This broker is not the master, or the owner marker in the archive does not name it. It must not expire
-            // anything, so it drops its expiry state and errors.
             if !self.is_writable_master() || !self.has_seen_own_marker() {
                 // Drop the cached manifests, since another master may change them.
                 self.manifests.lock().await.0.clear();
@@ -142,9 +137,8 @@ impl Archiver {
         topics
     }
 
-    /// Initializes the *purge watermark* of each newly archived topic: the offset below which no message can be
-    /// recovered. It starts at the topic's current low watermark. Messages that expire later lie above it, and so are
-    /// recoverable.
+    /// Initializes the purge watermark of each newly archived topic to its current low watermark. Messages that expire
+    /// later lie above it, and so are recoverable.
     pub(super) fn init_purge_watermarks(&self) -> Result<(), Refusal> {
         let mut writer = self.log.writer()?;
         for topic in self.topics_without_purge_watermark() {

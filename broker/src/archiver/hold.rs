@@ -1,10 +1,6 @@
 //! Keeps commit log retention from deleting messages that are not archived yet. Every master and slave computes the
 //! offset to retain from its own metadata tables and consume queues, and never waits for the archive's storage. With
 //! `archiveWhenDiskFull=DROP`, a full disk overrides the hold while the archive is failing.
-//!
-//! The archive is long-term storage for topics whose retention exceeds the commit log's; it holds them as segments. A
-//! topic's *backlog* is its messages that are not archived yet. The *journal* is the replicated metadata records in the
-//! commit log, from which the tables are built. The *cleaner* deletes old log files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,7 +22,6 @@ use super::{Archiver, write_edits};
 const SCAN_DELAY_FACTOR: u32 = 50;
 const MAX_SCAN_DELAY: Duration = Duration::from_secs(2);
 
-/// Computes the offset from which the commit log must be kept for the archive.
 pub(crate) struct RetentionHold {
     archiver: Arc<Archiver>,
     /// The topics whose retention time exceeds the commit log's, and which therefore need the archive.
@@ -66,13 +61,8 @@ impl RetentionHold {
         }
     }
 
-    /// Recomputes the offset from which the log is retained. Called periodically.
-    ///
-    /// 1. Works out the offset that the archive needs: normally that of the oldest message in any backlog.
-    /// 2. Moves `retain_from` there: down at once, but up only through `pending_raise`.
-    /// 3. With `archiveWhenDiskFull=DROP`, lets the oldest file go anyway if the archive is failing and the disk is
-    ///    full.
-    /// 4. Passes the result to the log.
+    /// Recomputes the offset from which the log is retained, normally that of the oldest message in any backlog. Called
+    /// periodically.
     ///
     /// `expects_journal` is true on a slave whose master writes a journal.
     pub(crate) async fn advance(&mut self, expects_journal: bool) {
@@ -92,8 +82,8 @@ impl RetentionHold {
         let archiver = self.archiver.clone();
         let journal = &archiver.log.journal;
         // Retain everything while the metadata tables may be incomplete, since any topic may then need archiving. They
-        // are incomplete while this broker is behind the catalog (the cluster-wide settings), lacks journal records, or
-        // has not loaded its master's journal.
+        // are incomplete while this broker is behind the catalog, lacks journal records, or has not loaded its master's
+        // journal.
         let lacks_tables = archiver.storage.is_some()
             && (is_behind_catalog
                 || journal.gap().is_some()
@@ -101,7 +91,6 @@ impl RetentionHold {
         if lacks_tables {
             self.move_towards(0);
         } else if self.long_retention_topics.is_empty() && archiver.archived.is_empty() {
-            // No topic needs the archive, so release the whole log.
             if self.retain_from < i64::MAX {
                 archiver.state.lock().backlogs = Arc::default();
                 self.move_towards(i64::MAX);
@@ -193,7 +182,6 @@ impl Archiver {
                 // master.
                 needed = needed.min(self.first_archived_offset_in_log(&topic).unwrap_or(needed));
             }
-            // Skip a topic that is archived neither according to the journal nor by this broker's settings.
             if self
                 .recorded_hours(&topic)
                 .or_else(|| self.long_retention_hours(&topic))
@@ -214,7 +202,6 @@ impl Archiver {
         needed
     }
 
-    /// A topic's retention time, if it exceeds the commit log's.
     fn long_retention_hours(&self, topic: &str) -> Option<i64> {
         Some(self.retention_hours(topic))
             .filter(|hours| *hours > self.config.get().store.file_reserved_time)

@@ -1,17 +1,6 @@
-//! Finds messages that are missing from a topic's archive (long-term object storage), and records them as lost when an
-//! operator asks for it.
+//! Finds messages that are missing from a topic's archive, and records them as lost when an operator asks for it.
 //!
-//! - A *segment* is an archive object with a topic's messages from the commit log offsets `from..to`.
-//! - A *gap* is a range of queue offsets that no segment has. Until it is recorded as *lost*, it is a *hole*, at which
-//!   readers get an error. Afterwards readers skip it.
-//! - A topic's *entry* is its segment list and losses. It is kept in the *journal*, the broker's replicated metadata
-//!   log.
-//! - A topic's *manifest* is its metadata as stored in the archive itself. It may be older than the entry.
-//! - An *unlocated* loss is included in the entry's total of lost messages, but its offsets are not recorded (release
-//!   0.1.3 records only a count). Readers also skip a gap that such a loss may explain.
-//!
-//! `record_as_lost` serves the operator's request. `find_unknown_starts` is a separate repair, after journal records
-//! were lost.
+//! `find_unknown_starts` is a separate repair, after journal records were lost.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -39,7 +28,6 @@ pub(super) fn loss_edits(lost: &[QueueRange], skipped_to: i64, total: i64) -> Ve
         .collect()
 }
 
-/// The parts of these queue ranges that are recorded as lost.
 pub(super) fn lost_among(losses: &Losses, queues: &[(i32, Range<i64>)]) -> Vec<QueueRange> {
     queues
         .iter()
@@ -74,7 +62,6 @@ pub(super) fn gaps_between(earlier: &QueueRanges, later: &QueueRanges) -> Vec<Qu
     gap.filter(|gap| !gap.offsets.is_empty()).collect()
 }
 
-/// Advances the end of each queue in `covered` to its end in a segment.
 pub(super) fn advance_past(covered: &mut QueueRanges, segment: &QueueRanges) {
     for (id, offsets) in covered {
         offsets.end = offsets
@@ -140,7 +127,7 @@ impl Archiver {
     ///
     /// - None of the messages that have left the local log were archived. The queue starts with its local messages.
     /// - They were archived after the manifest was written. Unless that can be ruled out, the result is the earliest
-    ///   possible start: the low watermark, below which messages have expired or were purged.
+    ///   possible start: the low watermark.
     fn start_from_manifest(&self, topic: &str, queue_id: i32, manifest: &TopicManifest) -> i64 {
         let low_watermark = manifest.low_watermark.first_offset(queue_id);
         if let Some(offsets) = manifest.queues.get(&queue_id) {
@@ -169,7 +156,6 @@ impl Archiver {
         }
     }
 
-    /// The offsets of these queues that are in the local commit log.
     pub(super) fn local_ranges(&self, topic: &str, queues: &QueueRanges) -> QueueRanges {
         queues
             .keys()
@@ -262,7 +248,7 @@ impl Archiver {
     }
 
     /// Adds `gaps`, whose messages lay below the log offset `log_end`, to `tally`. Counts only offsets that are not yet
-    /// recorded as lost. A check of each gap's first offset tells whether it is a hole (`true`), or readers skip it.
+    /// recorded as lost.
     async fn tally_gaps(
         &self,
         topic: &str,
@@ -289,7 +275,7 @@ impl Archiver {
             {
                 Ok(true) => tally.in_holes += messages,
                 Ok(false) => tally.skipped += messages,
-                // A corrupt segment is still listed at this offset, so readers cannot skip it. Do not count the gap.
+                // A damaged segment is still listed at this offset, so readers cannot skip it. Do not count the gap.
                 Err(_) => continue,
             }
             tally.log_end = log_end;
@@ -299,7 +285,6 @@ impl Archiver {
     }
 }
 
-/// The offsets of a topic that no segment has.
 #[derive(Default)]
 struct GapTally {
     ranges: Vec<QueueRange>,

@@ -1,12 +1,5 @@
-//! Keeps each topic's manifest in the archive (long-term storage) in step with the master's metadata tables. The
-//! archive holds messages in objects called *segments*. A *manifest* is an object with the topic's settings, low
-//! watermark and lost offsets, so that the topic can be restored from the archive alone.
-//!
-//! An update has two steps: `load_manifest` reads the object into a cache, and `save_manifest` refreshes it from the
-//! tables and writes it back if it differs. The background expiry task does this regularly, and `persist_removal` at
-//! once.
-//!
-//! Only the archive's *owner* may write to it: the master whose id is in the archive's *marker* object.
+//! Keeps each topic's manifest in step with the master's tables. The expiry task does that regularly, and
+//! `persist_removal` at once.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,22 +14,19 @@ use crate::state::Tables;
 
 use super::{Archiver, SHORT_TIMEOUT};
 
-/// The manifests that this master has read, by topic.
 #[derive(Default)]
 pub(crate) struct ManifestCache(pub(super) BTreeMap<String, CachedManifest>);
 
 pub(super) struct CachedManifest {
     pub(super) manifest: TopicManifest,
-    /// The version that the archive has. `None` if it is missing or corrupt, or after a failed write.
+    /// The version that the archive has. `None` if it is missing or damaged, or after a failed write.
     stored: Option<TopicManifest>,
-    /// Expired segments are kept for a grace period before their deletion, and `manifest.expired` records how much of
-    /// it has elapsed. This is when that field was last updated.
+    /// When `manifest.expired`, the elapsed part of the grace periods, was last updated.
     pub(super) grace_counted_at: Instant,
     /// The table revisions that `stored` reflects.
     saved_revisions: Option<Revisions>,
 }
 
-/// The revisions of the tables from which manifests are built.
 #[derive(Clone, Copy, PartialEq)]
 struct Revisions {
     topics: DataVersion,
@@ -73,7 +63,7 @@ impl Archiver {
         topic: &str,
         timeout: Duration,
     ) -> Result<(), Refusal> {
-        // `None` if the topic is not archived. Retired segments are no longer read, but their objects await deletion.
+        // `None` if the topic is not archived.
         let has_objects = self.archived.with_entry(topic, |entry| {
             !entry.segments.is_empty() || !entry.retired.is_empty()
         });
@@ -104,10 +94,8 @@ impl Archiver {
             if !manifests.0.contains_key(&topic) {
                 match self.load_manifest(&mut manifests, &topic).await {
                     Ok(cached) if cached.manifest.settings.is_some() => {}
-                    // The manifest already records the deletion.
                     Ok(_) => _ = manifests.0.remove(&topic),
-                    // The archive's owner marker cannot be read either, so the storage is down. Try again in the next
-                    // round.
+                    // The marker cannot be read either, so the storage is down. Try again in the next round.
                     Err(_) if self.read_marker().await.is_err() => return,
                     // Give up for now. The next periodic audit of the archive finds this manifest again.
                     Err(_) => {}
@@ -117,8 +105,7 @@ impl Archiver {
         }
     }
 
-    /// Returns a topic's cached manifest, reading it if necessary. A missing or corrupt object yields the default
-    /// manifest.
+    /// A missing or damaged object yields the default manifest.
     pub(super) async fn load_manifest<'n>(
         &self,
         manifests: &'n mut ManifestCache,
@@ -143,7 +130,6 @@ impl Archiver {
         Ok(manifests.0.entry(topic.to_owned()).or_insert(cached))
     }
 
-    /// Updates a manifest from the tables, and stores it if it has changed.
     pub(super) async fn save_manifest(
         self: &Arc<Self>,
         topic: &str,

@@ -1,7 +1,6 @@
-//! Checks that the archive (long-term message storage in S3 or a folder) belongs to this broker set (a master and its
-//! slaves). A *marker* object in the archive and the set's *journal* (its replicated metadata log) hold the same random
-//! owner id. This distinguishes an unmounted or unshared folder from an empty archive, and keeps a second broker of the
-//! same name from writing.
+//! Checks that the archive belongs to this broker set. The marker and the set's journal hold the same random owner id.
+//! This distinguishes an unmounted or unshared folder from an empty archive, and keeps a second broker of the same name
+//! from writing.
 //!
 //! The journal also records the `Ownership`: `Claimed` (the id is chosen, but the marker may not exist yet), `Marked`
 //! (the marker is written), or `Restored` (this store comes from a backup, and the original broker may still use the
@@ -23,7 +22,7 @@ use super::{Archiver, SHORT_TIMEOUT};
 
 /// The marker's object name. It cannot clash with a topic's folder, because topic names have no dot.
 pub(super) const MARKER: &str = "owner.id";
-/// The id reported for a corrupt marker. No owner has this id.
+/// The id reported for a damaged marker. No owner has this id.
 const CORRUPT_MARKER_ID: u64 = 0;
 
 pub(super) fn new_owner_id() -> u64 {
@@ -171,7 +170,6 @@ impl Archiver {
         .await
     }
 
-    /// Returns when all that this master has written is durable.
     pub(super) async fn wait_until_durable(&self) -> Result<(), Refusal> {
         let durability = self
             .log

@@ -1,21 +1,21 @@
-//! Copies topics with a longer retention than the commit log's to the archive (S3 or a folder), and retains the log
-//! until that is done. Messages are uploaded as immutable objects called segments. The journal, the broker's replicated
-//! metadata log, keeps each topic's segment list. A "member" is any broker of the broker set, master or slave.
+//! Copies topics with a longer retention than the commit log's to the archive, and retains the log until that is done.
+//! Only the master changes the archive. Every member measures the backlogs, holds its log and checks the marker. Start
+//! reading at `rounds.rs`.
 //!
-//! | module | what | who |
-//! |---|---|---|
-//! | `backlog` | the messages of a topic that the archive lacks | every member |
-//! | `hold` | how much of the log they need, and what a full disk changes | every member |
-//! | `marker` | whether the archive is this broker set's | every member |
-//! | `rounds` | the task that talks to the archive | every member |
-//! | `build`, `upload` | makes a segment, stores it, and lists it | the master |
-//! | `age`, `expiry`, `deletion` | hides old segments, retires them after a grace period, and deletes their objects | the master |
-//! | `manifest` | each topic's metadata object in the archive | the master |
-//! | `audit`, `relist`, `overlap`, `refill` | closes holes, with unlisted objects or from the log | the master |
-//! | `status`, `verify`, `orphans`, `adopt`, `losses`, `recover`, `restore` | what operators ask for | |
+//! Each step may be the last before a crash or a failover, so their order is fixed. An object is complete before the
+//! journal lists it. The log is released, and an object is deleted, only when the record that allows it is on disk and
+//! confirmed.
 //!
-//! Each step may be the last before a crash or a failover, so their order is fixed. An object is complete before the journal lists it.
-//! The log is released, and an object is deleted, only when the record that allows it is on disk and confirmed.
+//! - A segment covers the log offsets `from..to`. A topic's *backlog* is its messages that are not archived yet.
+//! - A topic's *entry* is what the journal knows about its archive: its segment list, its archived queue offsets, and
+//!   its losses. A loss is *unlocated* if only its count is recorded, as earlier releases do. Readers also skip a gap
+//!   that such a loss may explain.
+//! - A topic's *manifest* is an object with its settings, low watermark and losses, so that the topic can be restored
+//!   from the archive alone. It may be older than the entry.
+//! - The *marker* is an object with the id of the archive's *owner*, the only broker set that may write there.
+//! - Expired messages can be recovered during a *grace period*, unless they lie below the topic's *purge watermark*.
+//! - A *fault* is a hole, or a missing or damaged segment.
+//! - The *cleaner* is the part of the store that deletes old log files.
 
 mod adopt;
 mod age;
@@ -70,12 +70,10 @@ const SHORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time limit for a listing, or for reading a whole segment.
 const LONG_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Maximum number of segment indexes that are read concurrently.
 const MAX_CONCURRENT_INDEX_READS: usize = 16;
 /// Cache size of the temporary readers that check objects, bypassing the consumers' cache.
 const CHECK_CACHE_BYTES: usize = 4 << 20;
 
-/// The writing side of a broker's archive.
 pub(crate) struct Archiver {
     pub(crate) config: Arc<Config<BrokerConfig>>,
     pub(crate) clock: Clock,
@@ -84,11 +82,10 @@ pub(crate) struct Archiver {
     pub(crate) archived: Arc<ArchiveTable>,
     pub(crate) storage: Option<Storage>,
     pub(crate) stopping: CancellationToken,
-    /// Held while objects and the segment list are changed, so that an upload in flight is not mistaken for an orphan
-    /// (an object that no segment list refers to).
+    /// Held while objects and the segment list are changed, so that an upload in flight is not mistaken for an orphan.
     pub(crate) write_lock: tokio::sync::Mutex<()>,
     pub(crate) reads: Arc<ArchiveReads>,
-    /// The cached topic manifests. Expiry holds this lock while it works on a topic. Lock order: after `write_lock`.
+    /// Expiry holds this lock while it works on a topic. Lock order: after `write_lock`.
     pub(crate) manifests: tokio::sync::Mutex<manifest::ManifestCache>,
     pub(crate) state: Mutex<ArchiverState>,
 }
@@ -99,12 +96,11 @@ pub(crate) struct ArchiverState {
     backlogs: Arc<BTreeMap<String, Backlog>>,
     /// The log offset at which the deletion of old log files waits for the archive, and since when.
     cleaner_blocked: Option<(i64, Instant)>,
-    /// The owner id last read from the marker, an object in the archive that identifies the broker set that may write
-    /// there.
+    /// The owner id last read from the marker.
     marker_owner_id: Option<u64>,
     /// When the marker was last read, and the owner in the journal at that time.
     marker_read: Option<(Instant, Option<ArchiveOwner>)>,
-    /// Why the last round (one pass of the background task over all its jobs) has failed.
+    /// Why the last round has failed.
     last_failure: Option<String>,
     failure_count: u64,
     /// The errors of jobs that fail for a single topic, by job and topic. They delay no other topic.
@@ -154,7 +150,6 @@ impl Archiver {
         })
     }
 
-    /// Awaits a request to the archive, but not beyond a time limit or the broker's stop.
     async fn with_timeout<T>(
         &self,
         limit: Duration,
@@ -173,7 +168,7 @@ impl Archiver {
         }
     }
 
-    /// Like `with_timeout`, but a missing or corrupt object is returned as the inner error, to distinguish it from an
+    /// Like `with_timeout`, but a missing or damaged object is returned as the inner error, to distinguish it from an
     /// outage.
     async fn read_with_timeout<T>(
         &self,
@@ -198,7 +193,6 @@ impl Archiver {
         in_thread(move || work(&archiver)).await?
     }
 
-    /// A copy of the journal's archive state for a topic, including its segment list.
     fn entry(&self, topic: &str) -> ArchivedTopic {
         self.archived
             .with_entry(topic, Clone::clone)
@@ -251,7 +245,6 @@ impl Archiver {
             .filter(|hours| *hours > 0)
     }
 
-    /// For how long a topic keeps its messages.
     fn retention_hours(&self, topic: &str) -> i64 {
         self.log
             .tables()

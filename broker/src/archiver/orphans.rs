@@ -1,10 +1,7 @@
-//! Implements `mqadmin archive orphans`, which finds and optionally deletes unneeded objects in the archive (long-term
-//! message storage).
+//! Implements `mqadmin archive orphans`, which finds and optionally deletes unneeded objects in the archive.
 //!
-//! The archive holds segments of messages, a manifest (metadata) for each topic, and a marker that names its owner. A
-//! segment is "listed" if the broker's metadata refers to it. An orphan is an unlisted object that is safe to delete: a
-//! broker's leftover temporary file, or a segment whose messages are all permanently removed or also in listed
-//! segments.
+//! An *orphan* is an unlisted object that is safe to delete: a broker's leftover temporary file, or a segment whose
+//! messages are all permanently removed or also in listed segments.
 
 use std::collections::HashSet;
 use std::io;
@@ -98,7 +95,7 @@ impl Archiver {
         outcome.map(|()| report)
     }
 
-    /// The object names of the listed segments: those in use, and the retired ones that await deletion.
+    /// The object names of the listed and the retired segments.
     fn listed_object_names(&self) -> HashSet<String> {
         let mut known = HashSet::new();
         for topic in self.archived.topics() {
@@ -120,9 +117,8 @@ impl Archiver {
         }
         let (topic, segment) =
             Segment::of_object(object).ok_or_else(|| Refusal::error("no broker has written it"))?;
-        // A segment holds a topic's messages from the commit log offsets `from..to`. It is an orphan in two cases.
-        // First, if it ends at or below the manifest's `gone_below`: such segments are gone for good, even if their
-        // objects exist. The manifest is brought up to date in memory only.
+        // A segment is an orphan in two cases. First, if it ends at or below the manifest's `gone_below`: such segments
+        // are gone for good, even if their objects exist. The manifest is brought up to date in memory only.
         let manifest = &mut self.load_manifest(manifests, topic).await?.manifest;
         self.update_manifest(topic, manifest);
         if segment.to <= manifest.gone_below {

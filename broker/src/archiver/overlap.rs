@@ -1,6 +1,4 @@
-//! Recovers messages from an archive segment that was lost and later restored. A *segment* is an object in long-term
-//! storage with one topic's messages from the commit log range `from..to`. The broker keeps a sorted list of each
-//! topic's segments, which must not overlap.
+//! Recovers messages from a segment that was lost and later restored. Listed segments must not overlap.
 //!
 //! Suppose that segment 100..300 is lost while the commit log still has 200..300, so the broker uploads that part
 //! again. If the lost object is then restored, it overlaps the new upload and cannot rejoin the list. Instead, its
@@ -17,7 +15,7 @@ use super::{Archiver, LONG_TIMEOUT, SHORT_TIMEOUT};
 impl Archiver {
     /// Recovers the prefix of each of the stored `objects` that overlaps a listed segment, and returns the number of
     /// segments added to the list. The caller must hold the archiver's `write_lock`, and this broker must be the
-    /// archive's owner (its only permitted writer).
+    /// archive's owner.
     pub(super) async fn recover_prefixes(
         self: &Arc<Self>,
         topic: &str,
@@ -31,8 +29,6 @@ impl Archiver {
             else {
                 continue;
             };
-            // Skip an object unless it begins in a gap of the list and reaches into the next listed segment. Also skip
-            // it if the gap lies below the topic's low watermark, where messages have expired.
             let begins_in_gap = object.from < next_listed.from && next_listed.from < object.to;
             if !begins_in_gap
                 || next_listed.from <= self.log.tables().low_watermarks.log_offset(topic)
@@ -42,8 +38,6 @@ impl Archiver {
             let Some(prefix) = self.upload_prefix(topic, object, next_listed.from).await? else {
                 continue;
             };
-            // `plan_repair` puts into `found` the objects that fill a gap, by both log and queue offsets. If the copy
-            // is among them, add it to the list. Otherwise delete it again.
             let objects = [objects, &[prefix]].concat();
             let repair = self.plan_repair(topic, &objects).await?;
             if repair.found.contains(&prefix) {
@@ -59,7 +53,7 @@ impl Archiver {
     }
 
     /// Copies an object's records below a log offset to a new segment. Returns `None` if the object is missing or
-    /// corrupt.
+    /// damaged.
     async fn upload_prefix(
         &self,
         topic: &str,

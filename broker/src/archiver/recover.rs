@@ -1,10 +1,5 @@
-//! Implements `mqadmin archive recover`. Expired archive segments are kept for a grace period, hidden below their
-//! topic's low watermark. Lowering the watermark makes their messages readable again.
-//!
-//! The archive is the broker's long-term storage. A segment is an archive object with a topic's messages from the
-//! commit log offsets `from..to`, and the topic's *manifest* is an object with its metadata. A low watermark consists
-//! of a log offset (`below`), a store time, and the first readable offset of each queue. Messages that an operator
-//! has *purged* cannot be recovered.
+//! Implements `mqadmin archive recover`. During their grace period, expired segments are only hidden by their topic's
+//! low watermark. Lowering it makes their messages readable again. Purged messages cannot be recovered.
 
 use std::sync::Arc;
 
@@ -32,7 +27,6 @@ impl Archiver {
     ) -> Result<ArchiveRecovery, Refusal> {
         let _write_guard = self.write_lock.lock().await;
         let mut manifests = self.manifests.lock().await;
-        // Refuse if no archive is configured, or this broker is not the master.
         self.storage()?;
         self.confirm_leading().await?;
         let current_hours = self.retention_hours(topic);
@@ -46,9 +40,6 @@ impl Archiver {
         }
         let mut recovery = ArchiveRecovery::default();
         recovery.hours = self.retention_hours(topic);
-        // `entry` is the broker's own record of the topic's archive. It lists the segments in log order, including the
-        // expired ones that are in their grace period. Without a segment or a low watermark, there is nothing to
-        // recover.
         let entry = self.entry(topic);
         if let Some((oldest, watermark)) = entry
             .segments
@@ -73,8 +64,8 @@ impl Archiver {
                 .map(|(id, first)| watermark.first_offset(*id) - first)
                 .sum();
             if recovery.messages > 0 {
-                // `manifest.expired` has the elapsed grace time by log offset. Clear it for the recovered range, so
-                // that these messages get a whole new grace period if they expire again.
+                // Clear the elapsed grace time of the recovered range, so that these messages get a whole new grace
+                // period if they expire again.
                 let cached = self.load_manifest(&mut manifests, topic).await?;
                 cached
                     .manifest
@@ -86,7 +77,6 @@ impl Archiver {
                     archiver.lower_watermark(&name, &entry, &watermark, &lowered)
                 })
                 .await?;
-                // Save the manifest again, now with the lowered watermark.
                 self.save_manifest(topic, cached).await?;
                 // Messages that expired before their upload leave gaps between segments. Upload those that the commit
                 // log still has.
@@ -112,7 +102,7 @@ impl Archiver {
         current: &LowWatermark,
         since_ms: i64,
     ) -> Result<LowWatermark, Refusal> {
-        // Older releases keep no record of purges. Any hidden message may then have been purged, so treat all as
+        // Earlier releases keep no record of purges. Any hidden message may then have been purged, so treat all as
         // purged.
         let purged = entry.purged.as_ref().unwrap_or(current);
         let reader = Reader::new(self.storage()?.clone(), CHECK_CACHE_BYTES);
@@ -124,7 +114,7 @@ impl Archiver {
         // The oldest readable candidate determines the new watermark.
         for segment in Vec::from_iter(candidates.take_while(|segment| segment.from < current.below))
         {
-            // Skip a segment that is missing or corrupt, which shows as an empty list of queues.
+            // Skip a segment that is missing or damaged, which shows as an empty list of queues.
             if self.queues_of(name, segment).await?.is_empty() {
                 continue;
             }
@@ -178,7 +168,6 @@ impl Archiver {
         self.clock.now_ms().saturating_sub(stored_ms).max(0) / HOUR_MS + 1 + MARGIN_HOURS
     }
 
-    /// Raises a topic's retention time to at least `hours`, if the topic exists.
     pub(super) async fn raise_retention(
         self: &Arc<Self>,
         topic: &str,
@@ -187,7 +176,6 @@ impl Archiver {
         let name = topic.to_owned();
         self.run_blocking(move |archiver| {
             archiver.write_topic(&name, hours, |existing| {
-                // `None` leaves the topic unchanged.
                 existing.filter(|_| archiver.retention_hours(&name) < hours)
             })
         })
@@ -195,7 +183,7 @@ impl Archiver {
     }
 
     /// Sets a topic's retention time to `hours`, normally in two places: the topic's attribute `reserve.time`, and the
-    /// archive table, the broker's record of what it archives.
+    /// archive table.
     ///
     /// `change` gets the topic's current settings, or `None` if the topic does not exist. It returns the settings to
     /// store, or `None` to write nothing.

@@ -1,9 +1,5 @@
-//! Repairs the archive from the local commit log: rebuilds and uploads the segments that are missing or corrupt, as far
+//! Repairs the archive from the local commit log: rebuilds and uploads the segments that are missing or damaged, as far
 //! as the log still has their messages.
-//!
-//! The archive is long-term storage for messages. A *segment* is one object in it, with a topic's messages from the
-//! commit log offsets `from..to`. A topic's *entry* in the broker's metadata lists its segments, its archived queue
-//! offsets, and the messages known to be lost.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -20,7 +16,7 @@ use super::{Archiver, write_edits};
 
 impl Archiver {
     /// Walks a topic's segments in log order. For each, first archives the topic's messages in the log range that is
-    /// uncovered before it. Then rebuilds the segment itself if it is in `lost` (listed, but missing or corrupt in the
+    /// uncovered before it. Then rebuilds the segment itself if it is in `lost` (listed, but missing or damaged in the
     /// storage), or no longer fits its new predecessor. The caller must hold `write_lock`.
     pub(super) async fn refill(
         self: &Arc<Self>,
@@ -29,9 +25,8 @@ impl Archiver {
     ) -> Result<(), Refusal> {
         let entry = self.entry(topic);
         let low_watermark = self.log.tables().low_watermarks.log_offset(topic);
-        // Segments can be rebuilt only from the part of the log that is unexpired (above the low watermark), still on
-        // disk, and indexed by the consume queues. A restore from the archive drops the queue entries up to
-        // `restored_end`.
+        // Segments can be rebuilt only from the part of the log that is unexpired, still on disk, and indexed by the
+        // consume queues. A restore from the archive drops the queue entries up to `restored_end`.
         let restored_end = entry.restored.map_or(0, |log_range| log_range.end);
         let rebuildable = low_watermark
             .max(restored_end)
@@ -87,7 +82,7 @@ impl Archiver {
     /// - With `replaced` as `None`, the segment fills a gap. It has the usual size limit, and so may cover only a part
     ///   of the range.
     /// - Otherwise it takes the place of `replaced`. It has no size limit, and is accepted only if it reaches the same
-    ///   end and has no corrupt record.
+    ///   end and has no damaged record.
     ///
     /// Returns `None` if nothing was added.
     async fn rebuild_segment(
@@ -126,8 +121,6 @@ impl Archiver {
             {
                 return Ok(None);
             }
-            // List the new segment, and retire the replaced one (schedule its deletion). Offsets in the new segment are
-            // taken off the list of lost messages (`Regained`), and those of its corrupt records are added to it.
             let mut entry = archiver.entry(&topic);
             let no_longer_lost = lost_among(&entry.losses, &built.queues);
             let total_lost =

@@ -1,15 +1,7 @@
-//! Reconciles a topic's segment list with the objects in the archive, the object storage for old messages. Finds
-//! unlisted objects that fill gaps in the list, and listed segments whose objects are gone. Used by the periodic audit
-//! and by `mqadmin archive adopt`.
+//! Reconciles a topic's segment list with the objects in the archive. Finds unlisted objects that fill gaps in the
+//! list, and listed segments whose objects are gone. Used by the periodic audit and by `mqadmin archive adopt`.
 //!
-//! A *segment* is an object with a topic's messages from the commit log offsets `from..to`; a *manifest* is a topic's
-//! metadata object. A segment is *listed* if the journal, the broker's replicated metadata log, has it in the topic's
-//! list, and *retired* if it was removed from there and awaits deletion. The journal also records *losses*: messages
-//! that no segment has, some by their queue offsets and some only as a count. They are *regained* if a segment with
-//! them turns up.
-//!
-//! `list_objects` lists the storage, `plan_repair` compares one topic's objects with its list, and `write_repair`
-//! writes the result to the journal, unless the list has changed meanwhile.
+//! Lost messages are *regained* if a segment with them turns up.
 
 use std::collections::{BTreeMap, HashSet};
 use std::ops::Range;
@@ -71,7 +63,7 @@ impl Archiver {
         Ok(topics)
     }
 
-    /// Reads a segment's index. Returns `None` if the object is missing or corrupt.
+    /// Reads a segment's index. Returns `None` if the object is missing or damaged.
     pub(super) async fn describe(
         &self,
         topic: &str,
@@ -91,7 +83,7 @@ impl Archiver {
     }
 
     /// Describes up to `MAX_CONCURRENT_INDEX_READS` segments concurrently, and leaves out those that are missing or
-    /// corrupt.
+    /// damaged.
     pub(super) async fn describe_batch(
         &self,
         topic: &str,
@@ -108,7 +100,7 @@ impl Archiver {
             .collect())
     }
 
-    /// The offset range of each queue in a segment. Empty if the object is missing or corrupt.
+    /// The offset range of each queue in a segment. Empty if the object is missing or damaged.
     pub(super) async fn queues_of(
         &self,
         topic: &str,
@@ -140,7 +132,6 @@ impl Archiver {
             regained: Vec::new(),
             maybe_regained: 0,
         };
-        // Split the listed segments into those that still exist and those that are missing.
         let mut kept = Vec::new();
         for segment in entry.segments.iter() {
             // A storage listing can omit objects that are readable, so try to read the segment before calling it
@@ -207,7 +198,6 @@ impl Archiver {
         }
         let queues = nonempty_queues(candidate);
         let (before, after) = kept.split_at(kept.partition_point(|known| known.to <= segment.from));
-        // Collect each queue's offsets after the candidate.
         let mut later_offsets = repair.queues.clone();
         if let Some(next) = after.first() {
             widen_ranges(&mut later_offsets, self.queues_of(&topic, next).await?);
@@ -237,7 +227,7 @@ impl Archiver {
     }
 
     /// Whether the journal cannot know the archive's segments, because it has no record that this broker set has become
-    /// the archive's owner. `Claimed` means that an owner id was chosen, but possibly never written to the archive.
+    /// the archive's owner.
     pub(super) fn is_list_lost(&self) -> bool {
         self.archived
             .owner()
@@ -351,13 +341,11 @@ pub(super) fn queue_ends(topic: &str, queues: &QueueRanges, max_queues: usize) -
         .collect()
 }
 
-/// Whether a segment shares log offsets with one of a list.
 pub(super) fn overlaps(list: &[Segment], segment: &Segment) -> bool {
     let next = list.get(list.partition_point(|known| known.to <= segment.from));
     next.is_some_and(|next| next.from < segment.to)
 }
 
-/// The queues of which a segment has messages.
 pub(super) fn nonempty_queues(description: &Description) -> QueueRanges {
     description
         .queues
@@ -374,7 +362,6 @@ pub(super) fn precedes(queues: &QueueRanges, later: &QueueRanges) -> bool {
         .all(|(id, offsets)| later.get(id).is_none_or(|later| offsets.end <= later.start))
 }
 
-/// Extends each queue's range to cover its range in `more`, adding queues as needed.
 pub(super) fn widen_ranges(
     queues: &mut QueueRanges,
     more: impl IntoIterator<Item = (i32, Range<i64>)>,

@@ -1,9 +1,7 @@
-//! The background loop of the archiver, which copies topics from the commit log to long-term storage (the archive), and
-//! its error reporting.
+//! The background loop of the archiver, and its error reporting.
 //!
-//! The archive's *marker* is an object that holds the id of the master and slaves that own it. In each round, a master
-//! checks the marker, audits the archive if due (compares the segments recorded in its metadata with the stored
-//! objects), and uploads new messages. A slave only checks the marker.
+//! In each round, a master checks the marker, audits the archive if that is due, and uploads new messages. A slave only
+//! checks the marker.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +30,6 @@ pub(super) enum Job {
     Deletion,
 }
 
-/// Exponential backoff after consecutive failures.
 #[derive(Default)]
 pub(super) struct Backoff {
     delay: Duration,
@@ -51,7 +48,6 @@ impl Backoff {
 }
 
 impl Archiver {
-    /// Runs uploads and expiry until the broker stops.
     pub(crate) async fn run(self: Arc<Self>) {
         if self.storage.is_some() {
             // The loops are independent, so that a failure of one does not block the other. Uploads must continue if
@@ -78,19 +74,15 @@ impl Archiver {
         }
     }
 
-    /// Runs one round: clears outdated errors, establishes or checks the ownership of the archive, and on a master runs
-    /// the audit and the uploads.
     async fn run_round(
         self: &Arc<Self>,
         uploads: &mut Uploads,
         audit: &mut Audit,
     ) -> Result<(), Refusal> {
-        // Holes are ranges of messages found missing from the archive.
         self.forget_repaired_holes();
         if self.config.get().is_slave() {
             *audit = Audit::default();
         }
-        // A slave, or a broker without archived topics, runs neither job, so clear their errors for all topics.
         if self.config.get().is_slave() || self.archived.is_empty() {
             self.retain_job_errors(Job::Upload, |_| false);
             self.retain_job_errors(Job::Audit, |_| false);
@@ -99,13 +91,10 @@ impl Archiver {
             self.audit_without_archived_topics(audit).await;
             return Ok(());
         }
-        // Give each newly archived topic its purge watermark: the point below which removed messages cannot be
-        // recovered from the archive.
         if self.is_writable_master() && !self.topics_without_purge_watermark().is_empty() {
             self.run_blocking(Self::init_purge_watermarks).await?;
         }
-        // No owner is recorded yet, or its id is chosen (`Claimed`) but the marker may not be written. Only the master
-        // can complete the claim.
+        // Only the master can complete a claim.
         if self
             .archived
             .owner()
@@ -159,7 +148,7 @@ impl Archiver {
         faults.retain(|(failed, topic), _| *failed != job || is_needed(topic));
     }
 
-    /// Sets or clears the error of the last round. Only the first of consecutive failures is logged.
+    /// Only the first of consecutive failures is logged.
     pub(super) fn set_round_failure(&self, failure: Option<Refusal>) {
         let failure = failure.map(|refusal| refusal.remark.into_owned());
         let mut state = self.state.lock();

@@ -1,6 +1,5 @@
-//! The status of the archiver, for health checks, metrics and `mqadmin`. The archiver uploads messages to object
-//! storage or a folder, as objects called *segments*, before the *cleaner* deletes their commit log files. A
-//! topic's *backlog* is what is not uploaded yet. The status is computed from memory, so nothing here waits for I/O.
+//! The status of the archiver, for health checks, metrics and `mqadmin`. It is computed from memory, so nothing here
+//! waits for I/O.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,7 +16,7 @@ use super::rounds::Job;
 /// How long the commit log cleaner may be blocked by a pending upload before that is reported as a problem.
 const MAX_CLEANER_WAIT: Duration = Duration::from_secs(60);
 
-/// The archive as this broker sees it. The counters start at zero when the broker starts.
+/// The counters start at zero when the broker starts.
 #[derive(Debug)]
 pub(crate) struct ArchiveStatus {
     pub(crate) location: Option<String>,
@@ -78,7 +77,6 @@ impl Archiver {
         let all_segments = self.archived.segments(topic);
         let segments = self.reads.unexpired(topic, &all_segments).segments;
         let entry = self.entry(topic);
-        // A topic's low watermark hides its older messages, which are therefore not counted.
         let low_watermarks = &self.log.tables().low_watermarks;
         let counts = entry.queues.iter().map(|(&id, offsets)| {
             let first = offsets
@@ -109,7 +107,6 @@ impl Archiver {
         status
     }
 
-    /// Describes the archive's current problem and its consequence, or returns `None` if it is healthy.
     pub(crate) fn problem(&self) -> Option<String> {
         let Some(cause) = self
             .missing_storage_problem()
@@ -145,8 +142,6 @@ impl Archiver {
         ))
     }
 
-    /// Why uploads are not keeping up: the archiver's last round or an upload has failed, or the log cleaner has been
-    /// blocked for too long.
     fn upload_problem(&self) -> Option<String> {
         let state = self.state.lock();
         let upload_error = state

@@ -1,9 +1,5 @@
-//! Copies messages from the commit log to the archive (long-term storage). A topic's *backlog* is its messages that are
-//! not archived yet. It is due when it is old, keeps log files from being deleted, or is large enough.
-//!
-//! A due backlog is uploaded as one object, a *segment*. The segment counts only once it is *listed* in the *journal*,
-//! the broker's replicated metadata. Before each write, `check_owner` verifies that the archive still belongs to this
-//! broker.
+//! Uploads each topic's backlog as a segment when it is *due*: when it is old, keeps log files from being deleted, or
+//! is large enough. The segment counts only once it is listed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,7 +28,6 @@ const THROTTLE_FACTOR: u32 = 15;
 /// so that messages are still batched with `fileReservedTime=0`.
 const MIN_HALF_RETENTION_MS: i64 = 1_000;
 
-/// Upload state that is kept between rounds.
 #[derive(Default)]
 pub(super) struct Uploads {
     throttled_until: Option<Instant>,
@@ -55,7 +50,6 @@ impl Archiver {
         uploads
             .failing
             .retain(|topic, _| backlogs.contains_key(topic));
-        // Clear the reported upload errors of topics that no longer have a backlog.
         self.retain_job_errors(Job::Upload, |topic| backlogs.contains_key(topic));
         due.retain(|(topic, _)| uploads.failing.get(*topic).is_none_or(Backoff::has_elapsed));
         for (topic, backlog) in due {
@@ -111,7 +105,6 @@ impl Archiver {
             && (is_old || blocks_cleaner || is_full && is_unthrottled)
     }
 
-    /// Builds a topic's next segment, stores its object, and adds it to the segment list.
     async fn upload(self: &Arc<Self>, topic: &str, uploads: &mut Uploads) -> Result<(), Refusal> {
         let started = Instant::now();
         let end_before = self.log.end();
@@ -126,7 +119,7 @@ impl Archiver {
         // If the log grew during the build, producers are sending, so delay the next upload.
         let throttled_until = (self.log.end() > end_before)
             .then(|| Instant::now() + started.elapsed() * THROTTLE_FACTOR);
-        // If all records were corrupt, there is no segment to store. `commit_segment` still records their loss.
+        // If all records were damaged, there is no segment to store. `commit_segment` still records their loss.
         if let Some(segment) = built.segment {
             uploads.unlisted = Some((topic.to_owned(), segment));
             self.store_object(&segment.name(topic), std::mem::take(&mut built.parts))
@@ -139,7 +132,6 @@ impl Archiver {
         let is_listed = self
             .run_blocking(move |archiver| archiver.commit_segment(&name, built))
             .await?;
-        // A listed segment needs no cleanup. Otherwise it stays in `unlisted`, and its object is deleted.
         if let Some((_, segment)) = uploads.unlisted.take_if(|_| is_listed) {
             let mut state = self.state.lock();
             state.uploaded_segments += 1;
@@ -188,8 +180,7 @@ impl Archiver {
         Ok(true)
     }
 
-    /// The low watermark (first readable offsets) to set when archiving of a topic resumes, or `None` if none is
-    /// needed.
+    /// The low watermark to set when archiving of a topic resumes, or `None` if none is needed.
     ///
     /// For example, a queue was archived up to offset 100, archiving was turned off, and those messages expired. The
     /// messages 100..500 then expired with the log. When archiving resumes, the new segment starts at 500. A queue has

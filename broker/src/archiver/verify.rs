@@ -1,7 +1,5 @@
-//! Implements `mqadmin archive verify`. The archive (long-term storage) holds each topic as *segments*, objects that
-//! each cover a range of the commit log. This file reads and checks the unexpired segments that the broker's metadata
-//! lists, one page per request. It also looks for *holes* between them: queue offsets that are missing but not recorded
-//! as lost. Each problem found is a *fault*.
+//! Implements `mqadmin archive verify`: reads and checks the unexpired listed segments, one page per request, and looks
+//! for holes between them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,7 +35,6 @@ impl Archiver {
         only_topic: Option<&str>,
         after: Option<&str>,
     ) -> Result<ArchiveCheck, Refusal> {
-        // Fails if this broker has no archive.
         self.storage()?;
         // The topic and the commit log offset at which this page begins.
         let position = after.map_or(Ok(("", 0)), parse_position)?;
@@ -95,7 +92,7 @@ impl Archiver {
     ) -> Result<QueueRanges, Refusal> {
         let name = segment.name(topic);
         let mut queues = QueueRanges::new();
-        // The inner error is a missing or corrupt object. The outer one is any other failure, such as a timeout.
+        // The inner error is a missing or damaged object. The outer one is any other failure, such as a timeout.
         match self
             .read_with_timeout(
                 LONG_TIMEOUT,
@@ -118,8 +115,8 @@ impl Archiver {
                 report.faults.push(fault(name, error.to_string()));
             }
             Err(refusal) => {
-                // Probe the storage by reading another object, the marker that names the archive's owner. If that
-                // works, there is no outage, and the fault lies with this segment.
+                // Probe the storage by reading the marker. If that works, there is no outage, and the fault lies with
+                // this segment.
                 self.read_marker().await?;
                 report.faults.push(fault(name, refusal.remark.into_owned()));
             }
@@ -151,12 +148,12 @@ impl Archiver {
         None
     }
 
-    /// Describes a known hole, or an unexpired segment that was found missing or corrupt.
+    /// Describes a known hole, or an unexpired segment that was found missing or damaged.
     pub(crate) fn corruption_problem(&self) -> Option<String> {
         if let Some((topic, hole)) = self.reads.holes().pop_first() {
             return Some(hole.error_message(&topic));
         }
-        // Report the first corrupt segment that is still in use, and forget those that have expired or were replaced.
+        // Report the first damaged segment that is still in use, and forget those that have expired or were replaced.
         loop {
             let (topic, segment) = self.state.lock().corrupt_segments.values().next()?.clone();
             let name = segment.name(&topic);

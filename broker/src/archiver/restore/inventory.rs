@@ -1,6 +1,4 @@
-//! Lists the contents of an archive (long-term message storage) before `mqbroker --restore-archive` opens the store.
-//! For each topic, the archive has *segments*, objects with the messages of a commit log range `from..to`, and
-//! a *manifest*, an object with metadata.
+//! Lists the contents of an archive before `mqbroker --restore-archive` opens the store.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -11,19 +9,18 @@ use minimq_archive::{Segment, Storage, TopicManifest};
 
 use crate::base::Refusal;
 
-/// The contents of the archive, by topic name.
 pub(crate) struct Inventory(pub(super) BTreeMap<String, StoredTopic>);
 
 #[derive(Default)]
 pub(super) struct StoredTopic {
     /// The topic's segments, as far as the object listing describes them. Their contents are not read.
     pub(super) objects: Vec<Segment>,
-    /// `None` if the manifest is missing or corrupt.
+    /// `None` if the manifest is missing or damaged.
     pub(super) manifest: Option<TopicManifest>,
 }
 
 impl Inventory {
-    /// Lists all objects and downloads the manifests. Fails if the archive has no topic.
+    /// Fails if the archive has no topic.
     pub(crate) async fn load(storage: &Storage) -> Result<Self, Refusal> {
         let to_refusal = |error: io::Error| Refusal::error(error.to_string());
         let mut topics = BTreeMap::<_, StoredTopic>::new();

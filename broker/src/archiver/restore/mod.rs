@@ -1,26 +1,15 @@
-//! The core of `mqbroker --restore-archive`: attaches an archive (the object storage for old messages) to a store that
-//! is empty or comes from an older backup. No message is copied. The *journal*, the broker's metadata log, gets each
-//! topic's settings and list of segments. The commit log and the queues are advanced, so that new messages get offsets
-//! after the archived ones.
+//! The core of `mqbroker --restore-archive`: attaches an archive to a store that is empty or comes from an older
+//! backup. No message is copied. The journal gets each topic's settings and list of segments. The commit log and the
+//! queues are advanced, so that new messages get offsets after the archived ones.
 //!
 //! The steps of `Archiver::restore` are:
 //!
-//! 1. Make a `RestorePlan` for each topic of the `Inventory` (what was found in the archive). This changes nothing.
+//! 1. Make a `RestorePlan` for each topic of the `Inventory`. This changes nothing.
 //! 2. Become the archive's owner.
-//! 3. Write each topic's settings and segment list to the journal, and advance its queues.
+//! 3. Write each topic's settings and segment list to the journal, and advance its queues. A store from a backup may
+//!    have an entry for the topic, which is merged with the manifest.
 //! 4. Pad the commit log, and make the store durable.
 //! 5. Update the manifests.
-//!
-//! Terms:
-//!
-//! - A *segment* is an archive object with a topic's messages from the commit log offsets `from..to`.
-//! - A topic's *entry* is what the journal knows about its archive. It *lists* the segments that readers use.
-//!   A *retired* segment has left that list, and awaits deletion.
-//! - A topic's *manifest* is its metadata in the archive itself. A store from a backup may have an entry too, so step 3
-//!   merges the two.
-//! - *Losses* are queue offsets whose messages are known to be lost.
-//! - Messages below the *low watermark* have expired or were purged. Expired messages stay recoverable for a grace
-//!   period; those below the *purge watermark* do not.
 
 mod inventory;
 mod plan;
@@ -64,7 +53,6 @@ pub(crate) fn refuse_unfinished_restore(config: &BrokerConfig) -> Result<(), Sta
     Ok(())
 }
 
-/// Reports how many segments have been examined.
 struct Progress<'r> {
     report: &'r mut dyn FnMut(String),
     done: usize,
@@ -100,9 +88,9 @@ impl Archiver {
         let file = unfinished_file(&self.config.get());
         let created = std::fs::File::create(&file).and_then(|file| file.sync_all());
         created.map_err(|error| StoreError::io(&file, "create", error))?;
-        // Take over the archive, whose *marker* object names its owner. A store from a backup has a file that restricts
-        // it to reading the archive. `record_restore` moves that restriction into the journal (only a slave uses the
-        // argument). Writing this broker's id to the marker, and to the journal as `Marked`, then lifts it.
+        // Take over the archive. A store from a backup has a file that restricts it to reading the archive.
+        // `record_restore` moves that restriction into the journal (only a slave uses the argument). Writing this
+        // broker's id to the marker, and to the journal as `Marked`, then lifts it.
         self.record_restore(i64::MAX)?;
         self.read_marker().await?;
         self.write_owner(self.put_marker().await?, Ownership::Marked)
@@ -233,8 +221,8 @@ impl Archiver {
     }
 
     /// Updates and saves a topic's manifest. An earlier takeover of the archive may have marked restored segments as
-    /// `abandoned` (unused by the new owner), so that mark is removed. Clearing `expired` restarts the grace periods
-    /// before expired segments are deleted.
+    /// `abandoned`, so that mark is removed. Clearing `expired` restarts the grace periods before expired segments are
+    /// deleted.
     async fn restore_manifest(self: &Arc<Self>, plan: &RestorePlan) -> Result<(), Refusal> {
         let mut manifests = self.manifests.lock().await;
         let cached = self.load_manifest(&mut manifests, &plan.topic).await?;
@@ -286,7 +274,6 @@ impl Archiver {
         let mut outdated = entry.segments.to_vec();
         outdated.retain(|segment| segment.to <= manifest.gone_below || overlaps(segments, segment));
         widen_ranges(&mut entry.queues, plan.queues.clone());
-        // Merge the purge watermarks of the store and the archive, below which nothing can be recovered.
         let mut purged = entry
             .purged
             .or_else(|| self.log.tables().low_watermarks.get(topic))
@@ -307,7 +294,6 @@ impl Archiver {
             ArchiveEdit::Added(missing_boundaries),
             ArchiveEdit::Purged(purged),
             ArchiveEdit::Lost {
-                // The log offset below which the losses lie, and the number of lost messages.
                 skipped_to: entry.skipped_to.max(manifest.skipped_to),
                 total: entry.lost.max(manifest.lost),
             },
@@ -374,7 +360,6 @@ impl Archiver {
             topic,
             [ArchiveEdit::Restored(start.unwrap_or(0)..log_end)],
         )?;
-        // Drop the local queue entries, and set the queues' next offsets.
         writer.write([Change::MessagesDeleted {
             topic: topic.clone(),
             below: log_end,

@@ -2,12 +2,8 @@
 //! retention time applies, and whether the local store agrees with the archive. Planning changes nothing, and keeps no
 //! segment index in memory.
 //!
-//! The archive is the object storage for old messages. A *segment* is an object with a topic's messages from the commit
-//! log offsets `from..to`. The *manifest* is the topic's metadata object. It records the queue offsets known to
-//! be *lost*, and the *low watermark*, below which messages have expired or were purged.
-//!
 //! The broker's own list of segments was lost with its store, or is as old as the backup. The stored objects cannot
-//! simply replace it, because some are purged, uploaded twice, abandoned or corrupt. So `plan_restore` takes these
+//! simply replace it, because some are purged, uploaded twice, abandoned or damaged. So `plan_restore` takes these
 //! steps:
 //!
 //! 1. `candidates` rules objects out without reading them.
@@ -50,7 +46,6 @@ pub(super) struct RestorePlan {
     pub(super) retention_hours: i64,
     /// The archive goes further than the store's queues.
     pub(super) is_archive_ahead: bool,
-    /// What the operator has to know.
     pub(super) warnings: Vec<String>,
 }
 
@@ -159,7 +154,6 @@ impl Archiver {
                 .abandoned
                 .get(&object.upload_id)
                 .is_some_and(|fork_offset| current_owner_end > Some(*fork_offset));
-            // Also leave out objects that are removed for good, or retired (scheduled for deletion).
             object.to > manifest.gone_below
                 && !is_replaced
                 && !entry.retired.contains_key(&object.upload_id)
@@ -192,13 +186,11 @@ impl Archiver {
                     {
                         continue;
                     }
-                    // Count the offsets between this segment and the next as missing.
                     for (id, offsets) in &description.queues {
                         plan.missing_messages +=
                             plan.count_missing(*id, offsets.end..newer_start(id).unwrap_or(0));
                     }
                 }
-                // Messages that were recorded as lost, but are in this segment, are no longer lost.
                 for range in regained_by(&plan.manifest.losses, &description) {
                     plan.manifest.lost -= range.count();
                     plan.manifest.losses.remove(&range);
@@ -210,7 +202,7 @@ impl Archiver {
         }
         plan.segments.reverse();
         // The restore must know where the queues end, or new messages would reuse archived offsets. The newest object
-        // says that, but was skipped above if it is corrupt. The manifest can stand in only if the last segment that it
+        // says that, but was skipped above if it is damaged. The manifest can stand in only if the last segment that it
         // records (in `boundary_segments`) reaches as far. Otherwise refuse.
         let known_end = plan
             .segments
