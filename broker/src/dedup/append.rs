@@ -1,6 +1,5 @@
-//! Appends the messages from one socket read to the commit log, skipping duplicates: messages with the same `Identity`
-//! as an earlier one. Each topic with `dedup.window` has a *window*, an in-memory index from identity hash to log
-//! offset. A hash match is verified against the stored record, the *first copy*.
+//! Appends the messages from one socket read to the commit log, skipping duplicates. A match in the window is verified
+//! against the stored record.
 //!
 //! A *send* is one request, with a single message or a batch. The sends are processed in *runs*, within which no send
 //! duplicates another. For example, the sends A, B, A, C form the runs A, B and A, C. The second A then finds the first
@@ -37,7 +36,6 @@ use super::windows::Windows;
 /// colliding messages.
 pub(super) const MAX_COMPARED: usize = 16;
 
-/// Why a message was not appended.
 #[derive(Clone, Debug)]
 pub(crate) enum Skip {
     /// The message is already stored. Its `AppendOutcome` is the position of the first copy.
@@ -49,7 +47,6 @@ pub(crate) enum Skip {
 /// The messages that were not appended, by their index in the input.
 pub(crate) type Skipped = BTreeMap<usize, Skip>;
 
-/// A message that has to be checked for duplicates.
 struct Candidate<'m> {
     identity: Identity<'m>,
     hash: u64,
@@ -72,7 +69,6 @@ enum Blocked {
     NoRoom(RoomTicket),
 }
 
-/// The state of one call of `Dedup::append`.
 struct Appending<'a, 'm> {
     dedup: &'a Dedup,
     messages: &'a [AppendMessage<'m>],
@@ -110,7 +106,6 @@ impl Dedup {
                     if appending.ignore_removed_window(index) {
                         continue;
                     }
-                    // Wake the background task that loads windows.
                     self.rebuild.round_requested.notify_one();
                     appending.refuse_loading_topics();
                 }
@@ -144,7 +139,6 @@ impl Dedup {
                 let hash = identity.hash(&self.hasher);
                 let previous_with_same_hash = last_with_hash.insert(hash, candidates.len());
                 let earlier = |index: &usize| candidates[*index].as_ref();
-                // Walk back through the earlier messages with this hash.
                 let original = std::iter::successors(previous_with_same_hash, |index| {
                     earlier(index)?.previous_with_same_hash
                 })
@@ -188,7 +182,7 @@ impl Dedup {
     }
 }
 
-/// Splits a range of message indexes into one range for each send request: a single message, or a batch.
+/// Splits a range of message indexes into one range for each send.
 fn send_ranges(
     messages: &[AppendMessage<'_>],
     range: Range<usize>,
@@ -203,7 +197,6 @@ fn send_ranges(
 }
 
 impl Appending<'_, '_> {
-    /// Looks up, appends and indexes the next run of sends, under the lock.
     fn step(&mut self) -> Result<(), Blocked> {
         let run = self.next_run();
         let dedup = self.dedup;
@@ -227,7 +220,7 @@ impl Appending<'_, '_> {
             }));
         }
         let mut stored = Vec::with_capacity(new_messages.len());
-        // Append without waking the dispatch and flush threads. The caller does that later.
+        // The caller wakes the dispatch and flush threads later.
         let appended = dedup
             .store
             .log_store()
@@ -310,7 +303,6 @@ impl Appending<'_, '_> {
         }
     }
 
-    /// Reads the records of the hash matches, and marks the messages that are real duplicates.
     fn verify_matches(&mut self, matches: Vec<(usize, i64)>) {
         for (index, log_offset) in matches {
             let candidate = self.candidates[index].as_mut();
@@ -337,7 +329,6 @@ impl Appending<'_, '_> {
         }
     }
 
-    /// Records the outcomes of the sends that the store has processed, and adds the stored messages to their windows.
     fn record_outcomes(
         &mut self,
         windows: &mut Windows,
@@ -367,7 +358,6 @@ impl Appending<'_, '_> {
                     // The message was refused, or its original in the batch has failed.
                     _ => Err(AppendError::BatchRefused),
                 };
-                // Index a newly stored message, or count a duplicate.
                 if let (Ok(position), Some(candidate)) = (&outcome, &self.candidates[index]) {
                     let topic = candidate.identity.topic;
                     if skip.is_none() {

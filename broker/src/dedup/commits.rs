@@ -1,11 +1,8 @@
 //! Deduplicates transactional messages at commit time.
 //!
-//! If a producer retries a transactional send, each attempt stores its own half (prepared) message. The attempts cannot
-//! share one, because the rollback of one attempt would then cancel the commit of another. Instead, the first commit
-//! stores the message and ends the duplicate transactions.
-//!
-//! Duplicates are found through the topic's *window*: an in-memory index of its recent messages, from hash to commit
-//! log offset.
+//! If a producer retries a transactional send, each attempt stores its own half message. The attempts cannot share one,
+//! because the rollback of one attempt would then cancel the commit of another. Instead, the first commit stores the
+//! message and ends the duplicate transactions.
 
 use minimq_protocol::message::MessageView;
 use minimq_protocol::name::TRANS_HALF_TOPIC;
@@ -19,11 +16,8 @@ use super::append::MAX_COMPARED;
 use super::identity::{Identity, as_appended};
 use super::window::Entry;
 
-/// Returns the identity of a half message: the values that are compared to detect duplicates.
-///
-/// When the broker asks a producer about an open transaction, it stores a copy of the half message, and the producer
-/// may commit that copy. Copies are marked by `prepared_transaction_offset`, so that field is cleared to give a copy
-/// the identity of its original.
+/// A check stores a copy of the half message, and the producer may commit that copy. Copies are marked by
+/// `prepared_transaction_offset`, so that field is cleared to give a copy the identity of its original.
 fn identity_of(half: &MessageView) -> Option<Identity<'_>> {
     Identity::from_message(&AppendMessage {
         prepared_transaction_offset: 0,
@@ -57,8 +51,6 @@ impl CommitDedup for Dedup {
                     duplicates.halves.push(record)
                 }
                 Some(record) => {
-                    // The same message was committed before. That counts if it is still retained and at most
-                    // `window_ms` old.
                     duplicates.has_committed |= self.can_be_first_copy(&record, window_ms)
                 }
                 None => {}

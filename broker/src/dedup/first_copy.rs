@@ -1,8 +1,5 @@
-//! Confirms that a send is a duplicate. Deduplication looks up a hash of the message's `Identity`, which only yields
-//! the log offset of a candidate. This file reads that record and decides whether it is the *first copy*: the same
-//! message, stored by an earlier send. Only a record that consumers will get, or have got, counts.
-//!
-//! A half message is a transactional message before its commit. The commit stores a copy of it in the real topic.
+//! Confirms that a send is a duplicate: reads the record that its hash has matched, and decides whether that is its
+//! first copy. Only a record that consumers will get, or have got, counts.
 
 use minimq_protocol::message::MessageView;
 use minimq_protocol::message_id::OffsetId;
@@ -32,14 +29,13 @@ pub(crate) struct FirstCopy {
 }
 
 impl Dedup {
-    /// Builds the `FirstCopy` of a message that is stored at `position`.
     pub(super) fn first_copy(
         &self,
         message: &AppendMessage<'_>,
         position: AppendResult,
     ) -> FirstCopy {
         let properties = Properties::from_bytes(message.properties);
-        // A delayed, timed or half message waits in a system topic. The answer must name its destination queue instead.
+        // A waiting message is in a system topic. The answer must name its destination queue instead.
         let destination =
             real_queue(properties).filter(|_| WAITING_TOPICS.contains(&message.topic));
         let (topic, queue_id) = destination.unwrap_or((message.topic, message.queue_id));
@@ -79,9 +75,9 @@ impl Dedup {
         if !is_commit(&stored) {
             return Ok(Some(self.first_copy(&stored, append_result_of(&record))));
         }
-        // The record is a committed transactional message. Answer with the id and queue offset of its half (prepared)
-        // message, which the sender needs to end the transaction. Keep the commit's log position, since the answer
-        // waits until the commit is durable.
+        // The record is a committed transactional message. Answer with the id and queue offset of its half message,
+        // which the sender needs to end the transaction. Keep the commit's log position, since the answer waits until
+        // the commit is durable.
         let half = self.record_at(record.prepared_transaction_offset());
         Ok(half
             .filter(|half| half.topic() == TRANS_HALF_TOPIC)
@@ -125,8 +121,7 @@ impl Dedup {
             && !self.log.is_gone(record)
     }
 
-    /// Whether a timed message was recalled (cancelled) by its producer. If that cannot be determined, it counts as
-    /// recalled, so that the new send is stored.
+    /// If it cannot be determined whether a timer was recalled, it counts as recalled, so that the new send is stored.
     fn may_be_recalled(
         &self,
         record: &MessageView,

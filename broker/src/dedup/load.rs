@@ -1,6 +1,5 @@
-//! Loads new deduplication windows from the consume queues, newest message first and a chunk at a time. A *window* is
-//! the in-memory index of a topic's recent messages, from the hash of a message's identity to its log offset. After a
-//! read error, a window is marked as incomplete (it has a *gap*), and may miss duplicates.
+//! Loads new deduplication windows from the consume queues, newest message first and a chunk at a time. After a read
+//! error, a window is marked as incomplete (it has a *gap*), and may miss duplicates.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,8 +10,8 @@ use super::Dedup;
 use super::identity::{Identity, WAITING_TOPICS, as_appended};
 use super::newest_first::NewestFirst;
 
-/// A backward scan in progress: of one topic's queues, or of the system queues that hold the delayed, timed and
-/// uncommitted messages of all topics.
+/// A backward scan in progress: of one topic's queues, or of the system queues that hold the waiting messages of all
+/// topics.
 pub(super) struct WindowLoad {
     queues: NewestFirst,
     /// The topics that still need this scan, each with the start time of its window.
@@ -59,7 +58,6 @@ impl Dedup {
                 Err(error) => self.record_gap(window_starts_ms.keys(), &error),
             }
         };
-        // One scan for each topic's own queues, and a shared scan for the system queues.
         for (topic, start_ms) in &window_starts_ms {
             start_load(&[topic], [(topic.clone(), *start_ms)].into());
         }
@@ -136,7 +134,6 @@ impl WindowLoad {
             let mut windows = dedup.windows.lock();
             if record.store_timestamp() >= *start_ms {
                 if !windows.push_oldest(identity.topic, entry) {
-                    // The window is full, so stop loading it.
                     self.window_starts_ms.remove(identity.topic);
                 }
             } else if let Some(window) = windows.get_mut(identity.topic) {

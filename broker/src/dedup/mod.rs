@@ -1,18 +1,9 @@
 //! Deduplicates sends on topics with the attribute `dedup.window`.
 //!
-//! The commit log is the source of truth. Each topic has a window: an in-memory index with the hash and log offset of
-//! each recent message, added after its append has succeeded. A send is a duplicate only if the record at that offset
-//! is the same message, and its answer waits until that record is durable. So the index is never persisted, and a lost
-//! entry can cause a duplicate but never a lost message.
-//!
-//! | module | what |
-//! |---|---|
-//! | `identity` | when two messages are the same |
-//! | `window`, `windows` | one topic's window, and all windows under a shared memory limit |
-//! | `first_copy` | whether a stored record makes a send a duplicate |
-//! | `append` | looks up, appends and indexes messages in one step |
-//! | `commits` | finds transactions that carry the same message |
-//! | `rebuild`, `load`, `newest_first` | fill the windows from the log: on a slave, at startup, and when a topic gets `dedup.window` |
+//! The commit log is the source of truth. A window gets the hash and log offset of each message after its append has
+//! succeeded. A send is a duplicate only if the record at that offset, its *first copy*, has the same `Identity`, and
+//! its answer waits until that record is durable. So the windows are never persisted, and a lost entry can cause a
+//! duplicate but never a lost message.
 
 mod append;
 mod commits;
@@ -41,13 +32,11 @@ use crate::waiting::Waiting;
 pub(crate) use append::{Skip, Skipped};
 pub(crate) use identity::{BATCH_INDEX, can_deduplicate_resent, needs_batch_index};
 
-/// Recognises repeated sends.
 pub(crate) struct Dedup {
     pub(crate) clock: Clock,
     pub(crate) store: Arc<Store>,
     pub(crate) log: Arc<Log>,
     pub(crate) slaves: Arc<Slaves>,
-    /// The service for delayed, timed and transactional messages.
     pub(crate) waiting: Arc<Waiting>,
     /// Randomly keyed, so that clients cannot choose ids that share a bucket.
     pub(crate) hasher: RandomState,
@@ -55,20 +44,16 @@ pub(crate) struct Dedup {
     pub(crate) rebuild: rebuild::Rebuild,
 }
 
-/// The state of one topic's window.
 pub(crate) struct WindowStats {
     pub(crate) topic: String,
-    /// The value of `dedup.window`, in seconds.
     pub(crate) configured_s: i64,
     /// The time that the window really covers: duplicates of all younger messages are detected.
     pub(crate) covered_s: i64,
-    /// Whether the window has been filled from the commit log.
     pub(crate) is_loaded: bool,
     /// The number of duplicates detected since this broker started.
     pub(crate) duplicates: u64,
 }
 
-/// The length of a topic's window, if it has one.
 pub(crate) fn window_ms(topic: &TopicExtras) -> Option<i64> {
     Some(
         DEDUP_WINDOW

@@ -1,6 +1,5 @@
-//! A k-way merge that reads the records of several consume queues, newest first. Send deduplication uses it to load a
-//! topic's *window*, the in-memory index of its recent messages, without scanning the whole commit log. Reading
-//! backwards lets the caller stop when the window is full.
+//! A k-way merge that reads the records of several consume queues, newest first. It loads a topic's window without
+//! scanning the whole commit log. Reading backwards lets the caller stop when the window is full.
 
 use std::collections::BinaryHeap;
 use std::sync::Arc;
@@ -10,13 +9,10 @@ use minimq_store::consume_queue::ConsumeQueue;
 use minimq_store::internal::intact_records;
 use minimq_store::{PhysicalOffset, Store, StoreError};
 
-/// Entries that are read from a queue at once.
 const ENTRIES_AT_ONCE: i64 = 128;
-/// The limits on what one call of `next_chunk` reads.
 const MAX_CHUNK_RECORDS: usize = 1024;
 const MAX_CHUNK_BYTES: usize = 4 << 20;
 
-/// Where a record is, in the log and in its queue.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct RecordLocation {
     log_offset: PhysicalOffset,
@@ -24,14 +20,12 @@ struct RecordLocation {
     queue_offset: i64,
 }
 
-/// The records of several queues, in descending order of log offset.
 pub(super) struct NewestFirst {
     cursors: Vec<Cursor>,
     /// The next record of each queue, with the queue's index in `cursors`.
     heads: BinaryHeap<(RecordLocation, usize)>,
 }
 
-/// Reads one consume queue backwards.
 struct Cursor {
     queue: Arc<ConsumeQueue>,
     /// The entries from this queue offset on have been read.
@@ -47,7 +41,6 @@ impl Cursor {
             let end = self.read_from;
             self.read_from = self.queue.min_offset().max(end - ENTRIES_AT_ONCE);
             let entries = store.reader().entries(&self.queue, self.read_from..end)?;
-            // Filler entries stand in for messages that the store does not have.
             let message_entries = (self.read_from..)
                 .zip(entries)
                 .filter(|(_, entry)| !entry.is_filler());
@@ -93,13 +86,12 @@ impl NewestFirst {
             .collect();
         let found = intact_records(store, &locations)?.into_iter().rev();
         let records = found.zip(chunk).filter_map(|(found, (location, index))| {
-            // Verify that this is the record which the queue entry stands for.
             let record = store.reader().checked_record(
                 &self.cursors[index].queue,
                 location.queue_offset,
                 found,
             );
-            // Skip a corrupt record instead of waiting for its repair, because sends are blocked until the window is
+            // Skip a damaged record instead of waiting for its repair, because sends are blocked until the window is
             // loaded.
             Some((record.ok()??, index))
         });

@@ -1,5 +1,4 @@
-//! The background task that maintains the deduplication windows. A *window* is the in-memory index of one topic's
-//! recent messages by their `Identity`, the key by which duplicates are recognised.
+//! The background task that maintains the windows.
 //!
 //! The send path indexes the messages that it stores. This task expires old entries, and indexes all other messages. It
 //! works in two directions from `indexed_below`, a log offset that all windows share:
@@ -35,7 +34,6 @@ const TICK: Duration = Duration::from_millis(250);
 /// producers, which leaves them time to try another broker.
 const MAX_LOAD_WAIT: Duration = Duration::from_secs(2);
 
-/// State shared between sends and the background task.
 #[derive(Default)]
 pub(crate) struct Rebuild {
     /// Notified by a send that needs a window, to start the task's next round at once.
@@ -71,7 +69,7 @@ impl Dedup {
         }
     }
 
-    /// Keeps the windows in step with the topics, the log and the time, until the broker stops.
+    /// Runs until the broker stops.
     pub(crate) async fn maintain_windows(self: Arc<Self>, stopping: CancellationToken) {
         let mut known_version = None;
         let mut loads = Vec::new();
@@ -92,7 +90,6 @@ impl Dedup {
                 () = stopping.cancelled() => return,
                 // Forget the version, so that the next round rereads the topics.
                 () = self.rebuild.round_requested.notified() => known_version = None,
-                // Do not sleep while a window is loading.
                 () = std::future::ready(()), if !loads.is_empty() => {}
                 () = sleep(TICK) => {}
             }
@@ -102,7 +99,6 @@ impl Dedup {
     /// One round of maintenance. Each load reads only one chunk, so a small window does not wait for a large one.
     /// Returns the unfinished loads.
     fn run_round(&self, have_topics_changed: bool, mut loads: Vec<WindowLoad>) -> Vec<WindowLoad> {
-        // Apply the current settings, and expire old entries.
         if have_topics_changed {
             let topics = &self.log.tables().topics;
             let names = topics.names_by_extras(|extras| window_ms(extras).is_some());
@@ -120,7 +116,6 @@ impl Dedup {
         self.windows
             .lock()
             .expire(self.clock.now_ms(), self.store.log().min_offset().get());
-        // Bring the existing windows up to date, and start to load the new ones.
         let loading = self.rebuild.loading_topics();
         let new_topics = self
             .windows
@@ -135,7 +130,7 @@ impl Dedup {
             self.rebuild.loading.lock().extend(started);
             loads.extend(self.start_loads(&new_topics));
         }
-        // Advance the loads. A topic is finished when no remaining load includes it.
+        // A topic is finished when no remaining load includes it.
         loads.retain_mut(|load| load.advance(self));
         let mut finished = self.rebuild.loading_topics();
         for topic in loads.iter().flat_map(WindowLoad::topics) {
@@ -216,7 +211,6 @@ impl Dedup {
         )
     }
 
-    /// Visits the records of a part of the log that have an identity.
     pub(super) fn scan(
         &self,
         range: Range<i64>,

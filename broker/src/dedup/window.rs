@@ -1,5 +1,4 @@
-//! A deduplication window: the index of one topic's recent messages, from message hash to log offset. It is a ring
-//! buffer of entries in log order, plus a chained hash table.
+//! A window is a ring buffer of entries in log order, plus a chained hash table.
 //!
 //! Entries have sequence numbers. A bucket holds the number of its newest entry, and each entry holds the number of the
 //! previous entry in its bucket. A chain ends at a number that has left the ring, so evicting an entry does not touch
@@ -38,7 +37,6 @@ impl Entry {
 #[derive(Debug, Default)]
 pub(super) struct Window {
     pub(super) length_ms: i64,
-    /// How many duplicate sends have been detected.
     pub(super) duplicates: u64,
     entries: VecDeque<Entry>,
     /// The sequence number of the oldest entry. Sequence numbers wrap around.
@@ -64,7 +62,6 @@ impl Window {
         self.len() >= self.capacity()
     }
 
-    /// Whether the messages that were already in the log when the window was created have been loaded.
     pub(super) fn is_loaded(&self) -> bool {
         self.is_loaded
     }
@@ -138,7 +135,7 @@ impl Window {
 
     pub(super) fn finish_loading(&mut self) {
         // Restore log order if needed. Loading alternates between the topic's own queues and the system queues that
-        // hold its delayed, timed and uncommitted transactional messages.
+        // hold its waiting messages.
         if !self
             .entries
             .iter()
@@ -184,7 +181,6 @@ impl Window {
         }
     }
 
-    /// Makes the entry at `index` the head of its bucket's chain.
     fn link(&mut self, index: usize) {
         let bucket = self.bucket_of(self.entries[index].hash);
         let sequence = self.first_sequence.wrapping_add(index as u32);

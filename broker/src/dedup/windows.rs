@@ -1,6 +1,5 @@
-//! The deduplication windows of all topics. A window is the in-memory index of a topic's recent messages. All windows
-//! share `maxDedupBytes`. At that limit the largest window is halved, so a busy topic does not shorten the window of a
-//! quiet one.
+//! The windows of all topics, which share `maxDedupBytes`. At that limit the largest window is halved, so a busy topic
+//! does not shorten the window of a quiet one.
 
 use std::collections::{BTreeMap, BTreeSet};
 

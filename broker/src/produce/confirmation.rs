@@ -7,7 +7,6 @@ use crate::log::DurabilityWait;
 
 use super::Plan;
 
-/// What the broker waits for before it answers the producer.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Wait {
     Nothing,
@@ -17,7 +16,6 @@ pub(crate) enum Wait {
     NewTopic,
 }
 
-/// When and how an appended message is acknowledged to its producer.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Confirmation {
     pub(crate) wait: Wait,
@@ -26,9 +24,6 @@ pub(crate) struct Confirmation {
 }
 
 impl Confirmation {
-    /// `plan` is the validated send request; its `waits_for_store` says whether the producer asked to wait for flush
-    /// and replication. `durability` says whether there is anything to wait for, and whether a required slave is
-    /// missing.
     pub(crate) fn of(plan: &Plan<'_>, durability: DurabilityWait) -> Self {
         let wait = if plan.created_topic {
             Wait::NewTopic

@@ -1,4 +1,4 @@
-//! Updates the broker's per-topic statistics after a batch of send requests has been appended to the commit log.
+//! Updates the statistics after a batch of sends has been appended.
 
 use minimq_protocol::name::SCHEDULE_TOPIC;
 use minimq_store::AppendOutcome;
@@ -9,12 +9,7 @@ use crate::statistics::{PutCache, Sizes, StoredMessages};
 use super::{Plan, Sends};
 
 impl Sends {
-    /// Adds the messages that were stored to the statistics.
-    ///
-    /// - `cache` holds the counters of the topics that this connection sends to.
-    /// - `plans` are the validated send requests, each with `plan.count` messages. The `R` is not used here.
-    /// - `outcomes` has the append result of every message, in the order of `plans`.
-    /// - `skipped` has the indexes in `outcomes` of duplicates, which were not stored.
+    /// `outcomes` has the result of every message, in the order of `plans`. The messages in `skipped` were not stored.
     pub(crate) fn record_stats<R>(
         &self,
         cache: &mut PutCache,

@@ -1,10 +1,5 @@
 //! The broker's send path (`SendMessageProcessor` of RocketMQ 4.9.8). Each send is validated and turned into a `Plan`
 //! of what to store. All sends from one socket read are then appended together.
-//!
-//! - `plan` makes the plans, with checks from `topic_rules` and `scaling` (paused topics and drained brokers).
-//! - `properties` rewrites a message's properties.
-//! - `count` updates the statistics.
-//! - `receipt` builds each answer, and `confirmation` decides when it may be sent.
 
 mod confirmation;
 mod count;
@@ -40,7 +35,6 @@ pub(crate) use plan::{Plan, RECONSUME_LIMIT_VERSION, SendMessage};
 pub(crate) use properties::rewrite;
 pub(crate) use receipt::{MessageIds, Receipt};
 
-/// Checks and stores what producers send.
 pub(crate) struct Sends {
     pub(crate) identity: Arc<Identity>,
     pub(crate) clock: Clock,
@@ -50,7 +44,6 @@ pub(crate) struct Sends {
     pub(crate) delay_levels: DelayLevels,
     pub(crate) stats: Arc<Stats>,
     pub(crate) metadata: Arc<Metadata>,
-    /// The service for delayed and timed messages.
     pub(crate) waiting: Arc<Waiting>,
     pub(crate) dedup: Arc<Dedup>,
 }
@@ -68,7 +61,6 @@ impl Sends {
         })
     }
 
-    /// Creates the planner for the sends of one socket read from `peer`.
     pub(crate) fn planner<'p>(&'p self, config: &'p BrokerConfig, peer: SocketAddr) -> Planner<'p> {
         Planner {
             sends: self,
@@ -81,9 +73,8 @@ impl Sends {
         }
     }
 
-    /// Appends `messages`, the messages of `plans` in order, and pushes an outcome for each. On topics with
-    /// `dedup.window`, duplicates are not stored. Returns the messages that were skipped, by index. `R` is the caller's
-    /// request, and is not used here.
+    /// Appends `messages`, the messages of `plans` in order, and pushes an outcome for each. Returns the messages that
+    /// deduplication has skipped, by index.
     pub(crate) async fn append_planned<R>(
         &self,
         plans: &[(R, Plan<'_>)],
@@ -94,8 +85,7 @@ impl Sends {
             self.append_all(messages, outcomes).await;
             return Skipped::new();
         }
-        // Look up each message's deduplication window. Also collect the `(index, real topic)` of each transactional
-        // half message, so that it can be counted as a new transaction unless it turns out to be a duplicate.
+        // A half message counts as a new transaction only if it turns out not to be a duplicate.
         let mut windows_ms = Vec::with_capacity(messages.len());
         let mut half_messages = Vec::new();
         for (_, plan) in plans {
@@ -121,8 +111,7 @@ impl Sends {
             if rest.is_empty() {
                 return;
             }
-            // `append_untold` appends without waking the dispatch and flush threads; the connection does that later.
-            // `Waiting` means that it stopped early for lack of space.
+            // The connection wakes the dispatch and flush threads later.
             let Appended::Waiting(ticket) = self.store.log_store().append_untold(rest, outcomes)
             else {
                 return;

@@ -1,9 +1,7 @@
 //! Checks a send request and plans the messages that are stored for it. All of this happens before the append lock is taken
 //! (`SendMessageProcessor` of RocketMQ 4.9.8).
 //!
-//! Delayed, timed and half (uncommitted transactional) messages are redirected to system topics, with their destination
-//! in `REAL_TOPIC` and `REAL_QID`. `rewrite` appends a message's properties, with overrides, to a shared scratch
-//! buffer; an empty override removes the property.
+//! Waiting messages are redirected to system topics, with their destination in `REAL_TOPIC` and `REAL_QID`.
 
 use std::borrow::Cow;
 use std::collections::HashSet;
@@ -40,20 +38,17 @@ pub(crate) const RECONSUME_LIMIT_VERSION: i32 = 121;
 /// properties automatically.
 const EXEMPT_SHARED_BYTES: usize = 128;
 
-/// What a producer has sent.
 pub(crate) struct SendMessage<'c> {
     pub(crate) header: SendMessageRequest<'c>,
     pub(crate) body: &'c [u8],
-    /// The sender's version.
     pub(crate) version: i32,
-    /// If a proxy has forwarded the send: the address of its gRPC (SDK) client.
+    /// If a proxy has forwarded the send: the address of its gRPC client.
     pub(crate) sdk_peer: Option<SocketAddr>,
 }
 
 /// A validated send, ready to be appended.
 #[derive(Debug)]
 pub(crate) struct Plan<'c> {
-    /// The sender's address.
     born_host: SocketAddr,
     pub(crate) header: SendMessageRequest<'c>,
     pub(crate) body: &'c [u8],
@@ -73,13 +68,10 @@ pub(crate) struct Plan<'c> {
     pub(crate) waits_for_store: bool,
     /// Whether the message has a sharding key, and so is consumed in order.
     pub(crate) ordered: bool,
-    /// Whether the message is the request of a request-reply call.
     pub(crate) expects_reply: bool,
-    /// The delivery time of a timed message.
     pub(crate) due_ms: Option<i64>,
     /// The number of messages: 1, or the size of the batch.
     pub(crate) count: usize,
-    /// Whether this send has auto-created its topic.
     pub(crate) created_topic: bool,
     /// The message was sent to a retry topic, but has no attempts left or no room for the properties of a retry.
     pub(crate) is_dead_letter: bool,
@@ -147,8 +139,8 @@ impl Planner<'_> {
         } else {
             self.plan_single(plan, version, scratch)?
         };
-        // Check the size. A single message to a retry topic is a consumer's retry. Instead of being refused as too
-        // large, it becomes a dead letter with fewer properties.
+        // A single message to a retry topic is a consumer's retry. Instead of being refused as too large, it becomes a
+        // dead letter with fewer properties.
         match name::group_of_retry_topic(plan.header.topic).filter(|_| !plan.header.batch) {
             Some(group) => self.dead_letter_if_oversized(&mut plan, group, scratch)?,
             None => self.check_dead_letter_fits(&plan)?,
@@ -200,7 +192,6 @@ impl Planner<'_> {
         self.make_dead_letter(plan, group)
     }
 
-    /// Checks the topic's `message.type` and, for a gRPC client, the body size and the queue.
     fn check_topic_rules(
         &self,
         header: &SendMessageRequest<'_>,
@@ -296,7 +287,6 @@ impl Planner<'_> {
             name::validate_topic(header.topic)
                 .map_err(|error| Refusal::error(error.to_string()))?;
         }
-        // The catalog (the cluster-wide metadata) may have paused the topic, or be draining this broker.
         if self.sends.log.tables().catalog.may_refuse_sends() {
             self.sends.check_scaling(header.topic, known.is_none())?;
         }
@@ -349,8 +339,6 @@ impl Planner<'_> {
         )
     }
 
-    /// Completes the plan of a single message: rewrites its properties, and redirects it if it is a dead letter, or a
-    /// half, delayed or timed message.
     fn plan_single<'c>(
         &self,
         mut plan: Plan<'c>,
@@ -463,7 +451,6 @@ impl Planner<'_> {
         Ok(plan)
     }
 
-    /// Redirects a message to the timer topic if it requests a later delivery time.
     fn plan_timed(
         &self,
         plan: &mut Plan<'_>,
@@ -549,8 +536,7 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// Completes the plan of a batch: validates and counts its messages, and rewrites the properties that they share. A
-    /// batch cannot be transactional, delayed or timed.
+    /// A batch cannot be transactional, delayed or timed.
     fn plan_batch<'c>(
         &self,
         mut plan: Plan<'c>,
@@ -613,7 +599,6 @@ impl Planner<'_> {
         Ok(plan)
     }
 
-    /// Pushes the messages of a plan to `out`, for the store to append.
     pub(crate) fn messages<'m>(
         &self,
         plan: &'m Plan<'_>,

@@ -11,7 +11,6 @@ use minimq_protocol::timer::{WISHES, Wish as TimerProperty};
 use crate::base::Refusal;
 use crate::waiting::invalid_timer_value;
 
-/// What was found while rewriting.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Rewritten {
     /// The range of the buffer that holds the rewritten properties.
@@ -20,11 +19,9 @@ pub(crate) struct Rewritten {
     pub(crate) waits: bool,
     /// Delay level, 0 for none.
     pub(crate) delay_level: i32,
-    /// A half message of a transaction.
     pub(crate) is_half: bool,
     /// The message has a sharding key, and so is consumed in order.
     pub(crate) ordered: bool,
-    /// The message is the request of a request-reply call.
     pub(crate) expects_reply: bool,
     /// The message requests a delivery time.
     pub(crate) is_timed: bool,
@@ -59,8 +56,7 @@ pub(crate) fn rewrite(
         let name = &pair[..at];
         let value = &pair[at + 1..];
         if name.is_empty() || value.is_empty() {
-            // Drop an empty property, unless it is one of those that request a delivery time (`WISHES`). Then refuse
-            // the message.
+            // An empty property is dropped, but an empty request for a delivery time is refused.
             if let Some(timer_name) = WISHES
                 .iter()
                 .find(|timer_name| timer_name.as_bytes() == name)

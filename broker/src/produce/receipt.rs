@@ -1,11 +1,4 @@
-//! Builds the content of the answer to a send (message ids, queue and offset) from the store's append results. A `Plan`
-//! is the validated send request.
-//!
-//! Deduplication may *skip* a message instead of appending it. The message still has an `AppendOutcome`:
-//!
-//! - For `Skip::Duplicate`, it is the position of the copy that was stored first. The producer is answered with that
-//!   copy's id and position.
-//! - For `Skip::Refused`, it is only a placeholder error, and the `Skip` has the real one.
+//! Builds the content of the answer to a send (message ids, queue and offset) from the store's append results.
 
 use minimq_protocol::internal::dedup::Placement;
 use minimq_protocol::message_id::{MAX_ID_LEN, OffsetId};
@@ -21,7 +14,6 @@ use crate::log::records::append_refusal;
 
 use super::{Plan, Sends};
 
-/// What a stored send is answered with.
 #[derive(Debug)]
 pub(crate) struct Receipt {
     /// The log offset after the send's last record.
@@ -29,9 +21,8 @@ pub(crate) struct Receipt {
     pub(crate) queue_id: i32,
     pub(crate) queue_offset: i64,
     pub(crate) message_ids: MessageIds,
-    /// The handle with which the producer can cancel a timer message.
     pub(crate) recall_handle: Option<String>,
-    /// Set only for a half message, the uncommitted message of a transaction.
+    /// Set only for a half message.
     pub(crate) transaction_id: Option<String>,
     /// The queue and offset of each message. Set only if deduplication found some of them already stored.
     pub(crate) placements: Option<String>,

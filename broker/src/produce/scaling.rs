@@ -1,6 +1,6 @@
 //! Refuses sends during two scaling operations: while a topic is paused for a change of its queue count, and while this
-//! broker set (a master and its slaves) is being drained for removal. Taking the queues out of the topic's route is not
-//! enough, because producers cache routes for 30 s.
+//! broker set is being drained for removal. Taking the queues out of the topic's route is not enough, because producers
+//! cache routes for 30 s.
 
 use minimq_common::acl::internal::is_retry_or_dlq_topic;
 use minimq_protocol::internal::catalog::entries::SetState;
@@ -12,9 +12,6 @@ use crate::base::Refusal;
 use super::Sends;
 
 impl Sends {
-    /// Checks a send against the states of its topic and of this set, as recorded in the catalog (the cluster-wide
-    /// metadata).
-    ///
     /// A draining set always accepts retries, dead letters and replies. It accepts other sends only to existing topics,
     /// and only until it is sealed (closed to new messages).
     #[cold]

@@ -94,7 +94,6 @@ impl MessageType {
         let types = properties.iter().map(|(name, value)| match name {
             property::TRAN_MSG if is_true(value.as_bytes()) => Self::Transaction,
             property::DELAY if is_at_least(value, 1) => Self::Delay,
-            // `WISHES` are the properties that request a delivery time.
             _ if WISHES.contains(&name) => Self::Delay,
             property::SHARDING_KEY => Self::Fifo,
             property::PRIORITY if is_at_least(value, 0) => Self::Priority,

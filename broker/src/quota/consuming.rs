@@ -1,6 +1,6 @@
-//! Applies the consume-rate quotas of groups and accounts to pulls and receives (RocketMQ's POP). Before delivery, a
-//! request reserves one token per message from each quota's token bucket (`Meter`). It gets either a `Grant`, which
-//! refunds the unused tokens, or `Exceeded`, which says when to retry.
+//! Applies the consume-rate quotas of groups and accounts to pulls and receives. Before delivery, a request reserves
+//! one token per message from each quota's token bucket (`Meter`). It gets either a `Grant`, which refunds the unused
+//! tokens, or `Exceeded`, which says when to retry.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -60,7 +60,6 @@ impl Quotas {
 }
 
 impl Grant {
-    /// Records how many of the reserved messages were delivered.
     pub(crate) fn set_used(&self, count: usize) {
         self.used.store(count, Ordering::Relaxed);
     }

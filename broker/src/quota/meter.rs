@@ -1,4 +1,4 @@
-//! The token bucket of one quota, and its counters (`Meter`), and the error for a quota that is used up (`Exceeded`).
+//! The token bucket of one quota.
 //!
 //! A request passes whenever the balance is not negative, and may leave a debt. So a batch that is larger than the bucket gets
 //! through, and small requests do not starve large ones.
@@ -24,7 +24,6 @@ const RATE_SECONDS: usize = 5;
 
 #[derive(Debug)]
 pub(super) struct Meter {
-    /// The kind of entity that has the quota. `name` is that entity's name.
     owner: Owner,
     name: String,
     pub(super) key: QuotaKind,
@@ -48,7 +47,6 @@ struct Bucket {
     log_size: Option<LogSize>,
 }
 
-/// A topic's bytes in the log.
 #[derive(Debug)]
 struct LogSize {
     /// The last estimate, plus the sends since.
@@ -206,7 +204,6 @@ pub(super) fn check_all(meters: &[Option<Arc<Meter>>], now: Instant) -> Result<(
     }
 }
 
-/// A quota that is used up.
 #[derive(Clone, Debug)]
 pub(crate) struct Exceeded {
     meter: Arc<Meter>,
@@ -214,7 +211,6 @@ pub(crate) struct Exceeded {
 }
 
 impl Exceeded {
-    /// Counts a request that is refused or delayed.
     pub(crate) fn count_limited(&self) {
         let mut bucket = self.meter.bucket.lock();
         bucket.limited_requests += 1;

@@ -1,7 +1,5 @@
 //! Rate limits for topics, consumer groups and accounts (the quota's "owner"). A limit is an attribute of its owner in
-//! the broker's metadata tables, while usage is tracked only in this broker's memory. `meter` is the token bucket of
-//! one quota, `sending` applies quotas to sends, `consuming` to pull and POP requests, and `log_bytes` limits a
-//! topic's size instead of a rate.
+//! the broker's metadata tables, while usage is tracked only in this broker's memory.
 
 mod consuming;
 mod log_bytes;
@@ -29,7 +27,6 @@ pub(crate) use sending::SendQuotas;
 /// Maximum number of accounts with quotas. Needed because deleting an account does not delete its quota.
 const MAX_ACCOUNTS: usize = 10_000;
 
-/// What a quota limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum QuotaKind {
     SendRate,
@@ -58,9 +55,7 @@ impl QuotaKind {
 
 type MetersByName = HashMap<String, Arc<Meter>>;
 
-/// The quotas of a broker.
 pub(crate) struct Quotas {
-    /// Gives access to the metadata tables, and writes their changes to the commit log.
     log: Arc<Log>,
     store: Arc<Store>,
     meters: RwLock<HashMap<(Owner, QuotaKind), MetersByName>>,
@@ -113,7 +108,6 @@ impl Quotas {
         Some(meter)
     }
 
-    /// Frees the meters of quotas that no longer exist.
     pub(crate) fn forget_removed(&self) {
         let all = self.meters.read().clone();
         for ((owner, kind), meters) in all {
@@ -127,7 +121,6 @@ impl Quotas {
         }
     }
 
-    /// The usage of all quotas whose owner passes `is_visible`.
     pub(crate) fn usage(&self, is_visible: impl Fn(Owner, &str) -> bool) -> Vec<QuotaUsage> {
         let tables = self.log.tables();
         let owners = [
@@ -157,7 +150,6 @@ impl Quotas {
         all
     }
 
-    /// Fails if giving `account` a quota would exceed `MAX_ACCOUNTS`.
     pub(crate) fn check_room_for(&self, account: &str) -> Result<(), Refusal> {
         let table = &self.log.tables().account_quotas;
         if !table.has_room_for(account, MAX_ACCOUNTS) {
@@ -168,8 +160,7 @@ impl Quotas {
         Ok(())
     }
 
-    /// Changes the quotas of an account. In `changes`, `+key` sets and `-key` removes a quota. The caller uses the
-    /// result to wait until the change is fsynced and replicated.
+    /// In `changes`, `+key` sets and `-key` removes a quota.
     pub(crate) fn change_account(
         &self,
         account: &str,

@@ -20,10 +20,8 @@ const RECORD_HEADER_BYTES: usize = 91;
 pub(crate) struct SendQuotas([Option<Arc<Meter>>; 5]);
 
 impl Quotas {
-    /// Returns the quotas that apply when `account` sends to `topic`, or `None` if there are none.
     pub(crate) fn of_sends(&self, topic: &str, account: Option<&str>) -> Option<SendQuotas> {
         let topics = &self.log.tables().topics;
-        // A topic's quotas are set in its attributes, so a topic without attributes has none.
         let has_attributes =
             topics.with_entry(topic, |topic| topic.extras.attributes.is_some()) == Some(true);
         // Retry and dead-letter topics are exempt: consumers send failed messages there.
@@ -51,7 +49,6 @@ impl SendQuotas {
         check_all(&self.0, Instant::now())
     }
 
-    /// Charges a validated send of `count` messages to each quota.
     pub(crate) fn charge(&self, header: &SendMessageRequest<'_>, body: &[u8], count: usize) {
         for meter in self.0.iter().flatten() {
             let amount = match meter.key {
@@ -59,7 +56,7 @@ impl SendQuotas {
                 QuotaKind::LogBytes => stored_bytes(header, body, count),
                 QuotaKind::SendRate | QuotaKind::ConsumeRate => count,
             };
-            // The arguments are the reserved tokens to refund and the used tokens to charge. Sends reserve none.
+            // Sends reserve no tokens.
             meter.settle(0, amount);
         }
     }

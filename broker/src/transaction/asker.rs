@@ -1,5 +1,4 @@
-//! Round-robin choice of the producer that gets the next transaction check, the broker's request for the outcome of an
-//! open transaction.
+//! Round-robin choice of the producer that gets the next check.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 

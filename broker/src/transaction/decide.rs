@@ -1,19 +1,12 @@
-//! Decides what a transaction check round does with one half message: the stored message of a transaction that is still
-//! open.
-//!
-//! A round scans the queue of half messages in order, and *checks* each by asking its producer for the outcome. The
-//! queue is append-only, so a message that a later round must see again is *requeued*: copied to the end of the queue.
-//! The *immunity time* is the age below which a message is not checked.
+//! Decides what a round does with one half message.
 
 use minimq_protocol::message::MessageView;
 use minimq_protocol::properties::name as property;
 
 use super::half;
 
-/// Settings and time of a round.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct RoundRules {
-    /// When the round started.
     pub(super) start_ms: i64,
     pub(super) now_ms: i64,
     /// The default immunity time.
@@ -24,7 +17,6 @@ pub(super) struct RoundRules {
     pub(super) max_age_ms: i64,
 }
 
-/// The facts about a half message on which the decision depends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct HalfMessageInfo {
     /// When the transaction started.
@@ -37,7 +29,6 @@ pub(super) struct HalfMessageInfo {
     pub(super) custom_immunity_ms: Option<i64>,
 }
 
-/// What the round does with a half message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Decision {
     /// Discard it, because it is too old or its producer was asked too often.

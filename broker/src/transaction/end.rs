@@ -1,13 +1,9 @@
-//! Ends transactions, by commit or rollback (`EndTransactionProcessor` of RocketMQ 4.9.8). An open transaction is
-//! a *half message*, stored in a system topic where consumers do not see it. Ending it appends an *op message*, which
-//! marks the half message as done. A commit also appends the real message.
+//! Ends transactions, by commit or rollback (`EndTransactionProcessor` of RocketMQ 4.9.8). Ending one appends an op
+//! message, and a commit also appends the real message.
 //!
 //! Only the first end of a transaction takes effect, and a later one is refused if it contradicts the first. The
 //! broker's tables record only that a transaction has ended, not how. So a rollback's op message gets a message key,
 //! and a repeated end looks for that key in the store's key index.
-//!
-//! When the broker asks a producer about an open transaction (a *check*), it may append a new copy of the half message.
-//! So a transaction is identified by the queue offset of its original half message.
 
 use std::time::Duration;
 
@@ -37,7 +33,6 @@ const INDEX_WAIT: Duration = Duration::from_secs(2);
 /// Maximum number of records that are read for one key. Other keys may have the same hash.
 const MAX_RECORDS: usize = 1024;
 
-/// A validated commit or rollback.
 struct EndPlan {
     half: MessageView,
     commit: bool,
@@ -54,7 +49,6 @@ enum Stored {
     Before,
 }
 
-/// What came of a request to end a transaction.
 pub(crate) enum EndOutcome {
     /// The producer does not know the outcome yet.
     Undecided,
@@ -70,7 +64,6 @@ pub(crate) struct RepeatedEnd {
 }
 
 impl Transactions {
-    /// The half message that a request names.
     pub(crate) fn half_of(
         &self,
         header: &EndTransactionRequest<'_>,
@@ -223,7 +216,6 @@ fn is_rolled_back(store: &Store, half: &MessageView, log_end: i64) -> Result<boo
     }
 }
 
-/// Reads the half message at an offset of the log. Refuses other messages.
 fn read_half_message(transactions: &Transactions, log_offset: i64) -> Result<MessageView, Refusal> {
     let missing = || Refusal::error("Find prepared transaction message failed");
     let reader = transactions.store.reader();
@@ -320,7 +312,6 @@ impl EndPlan {
             && !duplicates
                 .as_ref()
                 .is_some_and(|duplicates| duplicates.has_committed);
-        // Append the message and the op message as one batch or, if nothing is delivered, only the op message.
         let op = AppendMessage {
             joins_previous: delivers,
             ..op

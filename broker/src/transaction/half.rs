@@ -1,8 +1,4 @@
-//! Helpers for the records of transactional messages. A *half message* holds an uncommitted message in an internal
-//! topic, and an *op message* marks it as committed or rolled back. The broker periodically *checks* an open
-//! transaction by asking its producer, and each check appends a new copy of the half message. So a transaction is
-//! identified by `original_offset`, the queue offset of its original half message, which copies and op messages carry
-//! as their `Origin`.
+//! Helpers for the records of half and op messages.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -28,14 +24,11 @@ use super::end::rollback_properties;
 pub(super) const QUEUE: i32 = 0;
 /// How long a commit or rollback waits for the newest half messages to be indexed in their consume queue.
 const DISPATCH_WAIT: Duration = Duration::from_secs(2);
-/// Tag of an op message.
 const OP_TAG: &str = "d";
 /// A property of a copy: when the transaction started, if that differs from the message's born time.
 pub(crate) const STARTED_MS_PROPERTY: &str = "TRANSACTION_BEGUN_MS";
-/// Half messages read at once.
 pub(super) const BATCH: usize = 32;
 
-/// Parses a numeric property. `None` if it is absent or not a number.
 pub(super) fn numeric_property(properties: Properties<'_>, name: &str) -> Option<i64> {
     properties.get(name)?.trim().parse().ok()
 }
@@ -67,7 +60,6 @@ pub(super) fn op_message<'m>(
     }
 }
 
-/// Properties of all op messages.
 pub(super) fn op_properties() -> PropertiesBuf {
     let mut properties = PropertiesBuf::new();
     properties.push(property::TAGS, OP_TAG);
@@ -161,8 +153,7 @@ fn find_copy(
 }
 
 impl Transactions {
-    /// Appends a copy of a half message, unless its topic was deleted. `disk_allowance` says how full the disk may be
-    /// for this append.
+    /// Appends a copy of a half message, unless its topic was deleted.
     pub(super) fn append_half_copy(
         &self,
         disk_allowance: DiskAllowance,
@@ -220,13 +211,10 @@ impl Transactions {
     }
 }
 
-/// Records a commit or rollback in the transaction statistics.
 pub(super) fn count_end(transactions: &Transactions, half: &MessageView, ending: Ending) {
     let (topic, _) = real_queue(half.properties()).unwrap_or_default();
     let born_ms = half.born_timestamp();
     let age_ms = transactions.clock.now_ms() - born_ms;
     let stats = transactions.stats.transactions.of(topic);
-    // The last argument tells whether the transaction was counted as open, which it was only if it began after this
-    // broker's start.
     stats.ended(ending, age_ms, born_ms >= transactions.started_ms);
 }

@@ -1,16 +1,14 @@
-//! Transactions (`TransactionalMessageServiceImpl` of RocketMQ 4.9.8). An uncommitted *half message* is stored in
-//! `RMQ_SYS_TRANS_HALF_TOPIC`, where consumers do not see it. The producer ends the transaction (`end`). A commit
-//! stores the message again under its own topic. After a commit or rollback, an *op message* marks the half message as
-//! done.
+//! Transactions (`TransactionalMessageServiceImpl` of RocketMQ 4.9.8). A half message is stored in
+//! `RMQ_SYS_TRANS_HALF_TOPIC`, where consumers do not see it. A commit stores it again under its own topic.
 //!
-//! The broker periodically *checks* each half message without an op message: it appends a new copy of the half message
-//! and asks a producer for the outcome (`round`). After too many checks the message moves to
-//! `TRANS_CHECK_MAX_TIME_TOPIC`, from where an operator can bring it back (`resume`). A transaction can thus have
-//! several copies, and the producer may answer for any of them. So that it ends only once, the broker records ended
-//! transactions in the *journal*, its metadata records in the commit log.
+//! A *round* scans the half messages in order, and checks those that have not ended and are older than their *immunity
+//! time*. The queue is append-only, so a message that a later round must see again is *requeued*: copied to the end of
+//! the queue. After too many checks it is *discarded* to `TRANS_CHECK_MAX_TIME_TOPIC`, from where an operator can
+//! resume it.
 //!
-//! Helpers: `decide` chooses what a check round does with one half message, `asker` picks the producer to ask,
-//! `unasked` tracks groups without a reachable producer, and `half` handles the records of half and op messages.
+//! A transaction can thus have several copies, and the producer may answer for any of them. It is identified by
+//! `original_offset`, the queue offset of its first half message, which copies and op messages carry as their `Origin`.
+//! So that it ends only once, the journal records the ended transactions.
 
 mod asker;
 mod decide;
@@ -42,10 +40,8 @@ pub(crate) use asker::Asker;
 pub(crate) use end::EndOutcome;
 pub(crate) use half::{STARTED_MS_PROPERTY, real_queue};
 
-/// Ends and checks transactions.
 pub(crate) struct Transactions {
     pub(crate) config: Arc<Config<BrokerConfig>>,
-    /// This broker's names and addresses.
     pub(crate) identity: Arc<Identity>,
     pub(crate) clock: Clock,
     pub(crate) started_ms: i64,
@@ -55,11 +51,9 @@ pub(crate) struct Transactions {
     pub(crate) delay_levels: DelayLevels,
     pub(crate) stats: Arc<Stats>,
     pub(crate) metadata: Arc<Metadata>,
-    /// The service that holds messages which await later delivery.
     pub(crate) waiting: Arc<Waiting>,
     pub(crate) producers: Arc<dyn Producers>,
     pub(crate) repeats: Arc<dyn CommitDedup>,
-    /// The producer groups that have open transactions but no reachable producer.
     pub(crate) unasked: Mutex<unasked::UnreachableGroups>,
     pub(crate) stopping: CancellationToken,
 }
@@ -70,7 +64,6 @@ pub(crate) trait CommitDedup: Send + Sync {
     /// The duplicates of `half`. `None` if the message is not deduplicated in `topic`.
     fn duplicates_of(&self, topic: &str, half: &MessageView) -> Option<DuplicateTransactions>;
 
-    /// Records that committing `half` has stored its message at `position`.
     fn record_commit(&self, half: &MessageView, position: &AppendResult);
 }
 
@@ -83,7 +76,6 @@ pub(crate) struct DuplicateTransactions {
     pub(crate) halves: Vec<MessageView>,
 }
 
-/// The producers that are asked about their transactions.
 pub(crate) trait Producers: Send + Sync {
     /// Whether a producer that may be asked about this half message is connected.
     fn can_be_asked(&self, half: &MessageView) -> bool;

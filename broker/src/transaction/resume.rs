@@ -1,8 +1,7 @@
 //! Resumes a transaction that the broker abandoned as undecided (`AdminBrokerProcessor` of RocketMQ 4.9.8).
 //!
-//! The half (uncommitted) message of a transaction waits in `TRANS_HALF_TOPIC`, while the broker periodically asks the
-//! producer for the outcome (a *check*). After too many checks, the message is discarded to
-//! `TRANS_CHECK_MAX_TIME_TOPIC`. Resuming copies it back with a check count of 0, so that the producer is asked again.
+//! Its message is copied back to the queue of half messages with a check count of 0, so that the producer is asked
+//! again.
 
 use minimq_protocol::message_id::OffsetId;
 use minimq_protocol::name;
@@ -17,8 +16,7 @@ use crate::log::{DiskAllowance, PendingChange};
 use super::{Transactions, half};
 
 impl Transactions {
-    /// Resumes the checks of a half message. `id` is its offset id: the message id that contains its commit log offset.
-    /// The caller can wait on the result until the copy is durable.
+    /// `id` is the message id that contains the half message's log offset.
     pub(crate) fn resume(&self, id: Option<&str>) -> Result<PendingChange, Refusal> {
         let durability = self.log.capture_durability();
 
@@ -43,9 +41,8 @@ impl Transactions {
         let reset_checks = [(property::TRANSACTION_CHECK_TIMES, "0")];
         let properties = with_properties(message.properties(), &reset_checks);
         let encoded_properties = properties.as_str().as_bytes();
-        // A transaction is identified by the queue offset of its first half message. The broker's copies link to it
-        // through an `Origin`, encoded in `prepared_transaction_offset`. A message discarded by RocketMQ or an earlier
-        // mini-MQ release lacks that link, so its copy gets none (0) and starts a new transaction.
+        // A message discarded by RocketMQ or an earlier release lacks an `Origin`, so its copy gets none (0) and starts
+        // a new transaction.
         let is_transaction_known =
             message.topic() == name::TRANS_HALF_TOPIC || Origin::of(&message).is_some();
         let copy = AppendMessage {
@@ -61,7 +58,6 @@ impl Transactions {
                 encoded_properties,
             )
         };
-        // The disk usage limit applies to the copy as it does to a producer's send.
         let stored = self.append_half_copy(DiskAllowance::AsForSends, &message, copy);
         let stored = stored.map_err(|refusal| Refusal {
             kind: refusal.kind,

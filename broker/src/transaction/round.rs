@@ -1,12 +1,7 @@
 //! The periodic check of open transactions (`TransactionalMessageServiceImpl` of RocketMQ 4.9.8).
 //!
-//! An uncommitted message waits in a system queue as a *half message*. Its commit or rollback *ends* it, and appends
-//! an *op message* to a second queue. A *check* asks a producer for the outcome; after too many checks, the message is
-//! discarded.
-//!
-//! A *round* scans the half messages in order, up to the first that is too young to check. It skips those that have
-//! ended. The scan only moves forward, so each other message is either discarded, or *requeued*: copied to the end of
-//! the queue, where a later round finds it again. The copy also carries the number of checks so far.
+//! A round stops at the first half message that is too young to check. A requeued copy carries the number of checks so
+//! far.
 //!
 //! `begin_round` reads the op messages. `scan_next_batch` and `ask_producers` then alternate. Last, `finish` stores the
 //! positions in both queues as offsets of the group `CID_RMQ_SYS_TRANS`.
@@ -14,7 +9,7 @@
 //! Differences from 4.9.8:
 //!
 //! * All op messages are read before a producer is asked, even those that arrived during the round.
-//! * Waiting for a message's own immunity time (the age below which it is not checked) does not count as a check.
+//! * Waiting for a message's own immunity time does not count as a check.
 //! * A round in which no producer is connected does not count as a check either, until the message is older than
 //!   `transactionWaitForProducerMillis`.
 //! * Ending a half message also ends its copies.
@@ -53,7 +48,6 @@ const MAX_ROUND_TIME: Duration = Duration::from_secs(60);
 /// Pause after a round that only moves messages.
 const PAUSE_AFTER_MOVE: Duration = Duration::from_millis(100);
 
-/// One round.
 struct Round {
     transactions: Arc<Transactions>,
     config: Arc<BrokerConfig>,
@@ -67,9 +61,7 @@ struct Round {
     ended_half_offsets: HashSet<i64>,
     /// The op messages read so far, in order: (the op's queue offset, the queue offset of its half message).
     ops: Vec<(i64, Option<i64>)>,
-    /// The next offset to read in the op queue.
     next_op: i64,
-    /// The next offset to read in the half queue.
     next_half: i64,
     /// The flush and replication that a copy needs before its producer is asked.
     durability: Durability,
@@ -87,7 +79,6 @@ enum ScanControl {
 }
 
 impl Transactions {
-    /// Runs rounds until the broker stops.
     pub(crate) async fn check_transactions(self: Arc<Self>) {
         let mut last_check = tokio::time::Instant::now();
         loop {
@@ -135,7 +126,7 @@ impl Transactions {
     fn begin_round(self: &Arc<Self>, moves_below: Option<i64>) -> Option<Round> {
         let reader = self.store.reader();
         let durability = self.log.capture_durability().allow_without_slave();
-        // Return unless this broker is master: only a master can lock the journal (its metadata log) for writing.
+        // Only a master can lock the journal for writing.
         drop(self.log.journal.writer().ok()?);
         // Producers cannot answer through a fence, and their transactions would use up their checks.
         self.log.refuse_while_fenced().ok()?;
@@ -211,7 +202,6 @@ impl Round {
         true
     }
 
-    /// Saves the round's progress, and reports its failure or the producer groups that could not be asked.
     fn finish(self) {
         self.save_progress(self.initial_offsets.0, self.initial_offsets.1);
         if self.moves_below.is_some() {
@@ -258,7 +248,6 @@ impl Round {
         }
     }
 
-    /// Reads all new op messages into `ops` and `ended_half_offsets`.
     fn read_ops(&mut self) {
         loop {
             let mut records = Vec::new();
@@ -277,7 +266,6 @@ impl Round {
         }
     }
 
-    /// Handles one half message: skips it, rolls it back, discards it, requeues it, or prepares its check.
     fn process_half_message(&mut self, message: &MessageView) -> ScanControl {
         if self
             .moves_below
@@ -289,8 +277,7 @@ impl Round {
             return ScanControl::Continue;
         }
         if is_target_topic_deleted(message, &self.transactions.store) {
-            // The topic was deleted, so roll the transaction back. That appends a record; the allowance says up to
-            // which disk usage it may.
+            // The topic was deleted, so roll the transaction back.
             let disk_allowance = self
                 .transactions
                 .waiting
@@ -406,7 +393,6 @@ impl Round {
         ) {
             properties = with_properties(original, &[]);
         }
-        // Decide how full the disk may be for the copy.
         let disk_allowance = match self.moves_below {
             Some(_) => transactions
                 .waiting
@@ -427,7 +413,6 @@ impl Round {
         Ok((properties, stored))
     }
 
-    /// Gives up on a transaction: moves its message to a system topic, from which an operator can resume it.
     fn discard(&mut self, message: &MessageView, half: &HalfMessageInfo) -> ScanControl {
         let topic = name::TRANS_CHECK_MAX_TIME_TOPIC;
         let properties = message.properties();
@@ -460,7 +445,6 @@ impl Round {
         }
     }
 
-    /// Requeues a message with `checks` as its check count, and records that its group has no reachable producer.
     fn requeue_without_producer(&mut self, message: &MessageView, checks: i64) -> ScanControl {
         let added = [(property::TRANSACTION_CHECK_TIMES, &*checks.to_string())];
         match self.append_copy(message, name::TRANS_HALF_TOPIC, &added) {

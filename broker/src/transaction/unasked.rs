@@ -1,8 +1,5 @@
 //! Counts, for operators, the open transactions whose outcome the broker cannot ask for, because no producer of their
 //! group is reachable.
-//!
-//! The broker periodically scans the queue of half (uncommitted) messages; one scan is a *round*. If a round cannot ask
-//! about a message, it copies the message to the end of the queue for a later round, and counts it here.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +16,6 @@ impl UnreachableGroups {
         self.0.iter().map(|(group, (count, _))| (&**group, *count))
     }
 
-    /// Counts one transaction of `group`, whose half message was copied to the queue offset `copy_offset`.
     pub(super) fn add(&mut self, group: &str, copy_offset: i64) {
         let group = format!("{group:.MAX_NAME_LEN$}");
         if self.0.len() < MAX_GROUPS || self.0.contains_key(&group) {

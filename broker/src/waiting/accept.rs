@@ -1,6 +1,5 @@
-//! Validates, when a message is sent, the delivery time (*due time*) that its producer requests. The request is a
-//! message property (`TimerProperty`) that holds a delay or a point in time. Also computes how long a transaction may
-//! stay open, which depends on the maximum delay.
+//! Validates the due time that a producer requests in a message property (`TimerProperty`), as a delay or as a point in
+//! time.
 
 use minimq_protocol::code::response;
 use minimq_protocol::properties::Properties;
@@ -9,7 +8,6 @@ use minimq_protocol::timer::Wish as TimerProperty;
 use crate::base::Refusal;
 use crate::config::BrokerConfig;
 
-/// Maximum bytes of an invalid value that an error message quotes.
 const MAX_QUOTED_BYTES: usize = 40;
 
 fn illegal_timer(timer: TimerProperty<'_>, reason: &str) -> Refusal {
@@ -60,8 +58,7 @@ pub(crate) fn validated_due_ms(
     Ok(Some(due_ms))
 }
 
-/// Refuses a message that has a future due time. For kinds of send that cannot be delayed; `send_kind` names the kind
-/// in the error message.
+/// Refuses a future due time, for kinds of send that cannot be delayed.
 pub(crate) fn refuse_timer(
     properties: Properties<'_>,
     now_ms: i64,

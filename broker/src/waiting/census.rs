@@ -1,8 +1,4 @@
-//! Counts, by kind and topic, the messages that wait in internal queues and have yet to reach their topic: timed and
-//! delayed messages, retries, and the half messages of open transactions.
-//!
-//! The result is part of the *remains* of a broker: the messages that would be lost if it were retired now. A `Timer`
-//! here is an entry of any of these queues.
+//! Counts the waiting messages by kind and topic, as part of what would be lost if this broker were retired now.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -25,7 +21,6 @@ use super::schedule::Timer;
 /// next transaction check reads them all anyway.
 const MAX_READ_BYTES: i64 = 16 << 20;
 
-/// Counts of waiting messages, which can be extended incrementally.
 #[derive(Default)]
 pub(crate) struct Census {
     items: BTreeMap<(RemainsKind, Option<String>), RemainingMessages>,
@@ -37,7 +32,7 @@ pub(crate) struct Census {
 }
 
 impl Census {
-    /// Counts one message. `ends_ms` is when it stops waiting; an item keeps the latest such time.
+    /// `ends_ms` is when the message stops waiting. An item keeps the latest such time.
     fn add(&mut self, kind: RemainsKind, topic: Option<String>, ends_ms: Option<i64>) {
         let item = self
             .items
@@ -101,7 +96,6 @@ impl Waiting {
     }
 
     fn is_finished(&self, kind: WaitKind, timer: &Timer) -> bool {
-        // The table `timers` holds the offsets of the timers that are done.
         match kind {
             WaitKind::Timers => self.log.tables().timers.contains(timer.offset),
             // A delay level is delivered in order, so all its entries in the waiting range still wait. For a half

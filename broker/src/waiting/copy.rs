@@ -1,10 +1,8 @@
-//! Copies timed messages (with their own due time) and delayed messages (with a fixed delay level) out of the internal
-//! queues in which they wait: to their real topics when they are due, or to the end of the commit log when their log
-//! file is to be deleted. Each copy carries an `Origin`, the queue position of the original. So one append both stores
-//! the copy and marks the original as finished.
+//! Copies timers and delayed messages to their topics when they are due, or to the end of the log when their file is to
+//! be deleted. Each copy carries an `Origin`, the queue position of the original. So one append both stores the copy
+//! and marks the original as finished.
 //!
-//! A `Timer` is the position and due time of a message of either kind. `level` is a delayed message's delay level, and
-//! `None` for a timed message.
+//! `level` is a delayed message's delay level, and `None` for a timer.
 
 use minimq_protocol::code::response;
 use minimq_protocol::message::{BLANK_LEN, MessageView};
@@ -23,7 +21,6 @@ use super::Waiting;
 use super::queue::{WaitKind, WaitQueue, WaitingRecord};
 use super::schedule::Timer;
 
-/// Where a message is copied to.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CopyTarget {
     Topic,
@@ -45,7 +42,6 @@ pub(crate) fn copy_fits(
     properties_len <= MAX_PROPERTIES_LEN && len as i64 <= store.log().file_size()
 }
 
-/// A message that is about to be copied.
 struct PendingCopy<'t> {
     timer: &'t Timer,
     message: WaitingRecord,
@@ -74,7 +70,7 @@ impl Waiting {
         if level.is_none() {
             delivery_properties.push(property::TIMER_DEQUEUE_MS, &now_ms.to_string());
         }
-        // Read the records before locking the journal, the metadata log that tracks which messages are finished.
+        // Read the records before locking the journal.
         let mut pending = Vec::with_capacity(timers.len());
         let mut dropped = Vec::new();
         for (timer, message) in timers.iter().zip(queue.messages(timers)?) {
@@ -82,7 +78,6 @@ impl Waiting {
                 dropped.push(timer);
                 continue;
             };
-            // Recreate the destination topic if a failover has lost it.
             self.metadata.recreate_topic_lost_in_failover(
                 &message.record,
                 &message.topic,
@@ -112,7 +107,6 @@ impl Waiting {
         let copies: Vec<_> = pending
             .iter()
             .map(|copy| AppendMessage {
-                // A copy stores its `Origin` in this header field.
                 prepared_transaction_offset: origin(level, copy.timer).encode(),
                 ..match &copy.moved_properties {
                     Some(moved) => self.build_moved_copy(level, &copy.message.record, moved),
@@ -228,7 +222,6 @@ fn origin(level: Option<i32>, &Timer { offset, .. }: &Timer) -> Origin {
     }
 }
 
-/// Whether a message no longer waits: its level's progress has passed it, or it is in the table of finished timers.
 fn is_done(level: Option<i32>, timer: &Timer, tables: &Tables) -> bool {
     match level {
         Some(level) => tables.delay.offset(level) > Some(timer.offset),

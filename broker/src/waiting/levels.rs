@@ -1,8 +1,8 @@
 //! Delivers delayed messages. Each delay level is a fixed delay with its own internal queue, so its messages become due
-//! in queue order. A due message is delivered by copying it to its real topic.
+//! in queue order.
 //!
-//! A message that is not due is copied to the end of the commit log if retention wants to delete its log file. The copy
-//! leaves the level's queue and waits as a *timed message*, which is scheduled individually by its due time.
+//! A message that is not due is moved if retention wants to delete its log file. The copy leaves the level's queue, and
+//! waits as a timer.
 
 use crate::base::Refusal;
 
@@ -10,7 +10,6 @@ use super::Waiting;
 use super::copy::CopyTarget;
 use super::queue::WaitQueue;
 
-/// Maximum number of messages of one level that are copied in one call.
 const BATCH_SIZE: i64 = 32;
 /// Normally no message is due later than now plus its level's delay. A message that exceeds that by more than this
 /// tolerance was stored while the clock ran ahead. It would block the messages behind it, so it becomes a timed

@@ -1,7 +1,5 @@
-//! Answers the admin request that lists a topic's undelivered timed messages ("timers"), optionally only those with a
-//! given key. Results are paginated in the order of due time and offset in the internal timer queue.
-//!
-//! An offset of that queue is *finished* once its timer was delivered, recalled, or moved to a later offset.
+//! Answers the admin request that lists a topic's waiting timers, optionally only those with a given key. Results are
+//! paginated in the order of due time and offset in the internal timer queue.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +17,6 @@ use super::listings::PageCursor;
 use super::queue::{WaitQueue, WaitingRecord};
 use super::schedule::Timer;
 
-/// Maximum number of messages in a page.
 const MAX_PAGE_SIZE: usize = 256;
 /// Maximum number of records that one request reads. The timers of all topics share one queue.
 const MAX_RECORDS_READ: usize = 50_000;
@@ -31,7 +28,7 @@ impl Waiting {
         &self,
         header: &GetWaitingMessagesRequest<'_>,
     ) -> Result<WaitingMessageList, Refusal> {
-        // Only a master has the timer schedule. Taking the metadata write lock fails on any other broker.
+        // Only a master has the schedule, and only a master can lock the journal.
         drop(self.log.journal.writer()?);
         let max = usize::try_from(header.max_num)
             .unwrap_or(0)

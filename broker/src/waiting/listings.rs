@@ -1,9 +1,5 @@
-//! Pagination for admin requests that list *timers* (messages scheduled for later delivery) by due time. The timers
-//! that a listing has yet to return are cached between its requests. Otherwise each page would read all earlier timers
-//! again.
-//!
-//! A `Schedule` yields timers in order of due time. It reads them from the timer queue (`TimerEntries`), and skips
-//! those that are no longer pending (`FinishedTimers`).
+//! Pagination for admin requests that list timers by due time. The timers that a listing has yet to return are cached
+//! between its requests. Otherwise each page would read all earlier timers again.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -81,7 +77,6 @@ impl ListingCache<Schedule> {
             for (index, timer) in timers.iter().enumerate() {
                 if ends_page(*timer)? {
                     let after = (timer.due_ms, timer.offset);
-                    // Put back the timers that were taken but are not on this page.
                     timers[index + 1..]
                         .chunks(1)
                         .for_each(|later| remaining.add(later));

@@ -1,24 +1,16 @@
-//! Messages that wait in internal queues before they reach their topic: timed messages ("timers"), messages and retries
-//! with a delay level, and the half messages of open transactions. These rules hold for all of them:
+//! Waiting messages: timers, messages and retries with a delay level, and half messages. These rules hold for all of
+//! them:
 //!
-//! * Neither retention nor the cleaning of a full disk deletes a waiting message. Master and slaves keep its commit log
-//!   file until the master has copied the message to the end of the log. Disk space is reserved for these copies.
-//! * A message is never delivered early, even if it was stored under a different or wrong clock.
-//! * A message is dropped if its topic is deleted, and never reaches a later topic of that name.
+//! - Neither retention nor the cleaning of a full disk deletes a waiting message. Master and slaves keep its commit log
+//!   file until the master has *moved* the message: copied it to the end of the log. Disk space is reserved for these
+//!   copies.
+//! - A message is never delivered early, even if it was stored under a different or wrong clock.
+//! - A message is dropped if its topic is deleted, and never reaches a later topic of that name.
 //!
-//! | module | what |
-//! |---|---|
-//! | `queue` | reads the queues in which messages wait |
-//! | `copy` | copies timed and delayed messages to their topics, or to the end of the log |
-//! | `retention` | how much of the log and of the disk waiting messages need |
-//! | `run` | the master's thread that does what is due |
-//! | `accept` | validates the delivery time that a send requests |
-//! | `schedule`, `timers`, `levels` | which message is delivered or moved next |
-//! | `recall`, `list`, `listings` | recall and list timers |
-//! | `census` | counts what waits |
-//!
-//! All timers are records in one internal queue, whose entries hold the due times. The journal (the metadata records in
-//! the commit log) says which timers are finished. Half messages are scheduled by the broker's `transaction` module.
+//! All timers are records in one internal queue, which is divided into *blocks* of `TIMERS_PER_BLOCK` consecutive
+//! offsets. A timer is *finished* once it has been delivered, recalled or moved, and the journal says which are. The
+//! type `Timer` stands for an entry of any queue of waiting messages. Half messages are scheduled by the `transaction`
+//! module.
 
 mod accept;
 mod census;
@@ -56,7 +48,6 @@ pub(crate) use copy::copy_fits;
 pub(crate) use queue::WaitQueue;
 pub(crate) use timers::{LATENESS_BUCKETS_MS, Timers};
 
-/// Keeps, delivers and moves the messages that wait.
 pub(crate) struct Waiting {
     pub(crate) config: Arc<Config<BrokerConfig>>,
     pub(crate) identity: Arc<Identity>,
@@ -84,7 +75,6 @@ pub(crate) struct WaitingState {
     pub(crate) half_messages_block_cleanup: Notify,
 }
 
-/// The kinds of background work whose failures are tracked separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Work {
     Timers,
@@ -93,7 +83,6 @@ pub(crate) enum Work {
 }
 
 impl WaitingState {
-    /// The current error, if any, that keeps waiting messages from being delivered or moved.
     pub(crate) fn problem(&self) -> Option<String> {
         self.problems
             .lock()

@@ -1,8 +1,7 @@
-//! Reads the internal consume queues in which messages wait before they reach their real topic: one for timed messages
-//! (due at any time), one for each of RocketMQ's fixed delay levels, and one for the half messages of transactions.
+//! Reads the internal queues in which messages wait: one for timers, one for each delay level, and one for half
+//! messages.
 //!
-//! For the first two kinds, a queue entry's tag code holds the due time instead of a tag hash. An entry of any of these
-//! queues is represented as a `Timer`: its due time, queue offset and location in the commit log.
+//! For the first two kinds, a queue entry's tag code holds the due time instead of a tag hash.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -23,7 +22,6 @@ use crate::state::{TIMERS_PER_BLOCK, Tables};
 
 use super::schedule::{Timer, TimerEntries};
 
-/// What the messages of a queue wait for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum WaitKind {
     Timers,
@@ -86,8 +84,7 @@ impl<'s> WaitQueue<'s> {
         first.unwrap_or(start).max(start)..end
     }
 
-    /// The log offset of the message at a queue offset. `None` if its record is lost, so that its entry is only a
-    /// placeholder (a filler).
+    /// `None` if the message's record is lost, so that its entry is a filler.
     pub(super) fn log_offset(&self, offset: i64) -> Result<Option<i64>, StoreError> {
         let entry = self.store.reader().checked_entry(&self.queue, offset)?;
         Ok((!entry.is_filler()).then_some(entry.physical_offset))
@@ -124,7 +121,7 @@ impl<'s> WaitQueue<'s> {
         timers.iter().map(message).collect()
     }
 
-    /// Verifies the record that was read for `timer` against its queue entry. If the entry was corrupt and gave `timer`
+    /// Verifies the record that was read for `timer` against its queue entry. If the entry was damaged and gave `timer`
     /// a wrong due time, repairs the entry and fails, so that the caller retries with the right time.
     fn checked_record(
         &self,
@@ -193,8 +190,6 @@ impl TimerEntries for WaitQueue<'_> {
         self.queue.min_offset()..self.queue.max_offset()
     }
 
-    /// Reads the timers that `bits` selects from a block of consecutive queue offsets: bit `i` stands for the block's
-    /// `i`-th offset. One read covers the lowest to the highest set bit.
     fn read(&self, block: i64, bits: u128) -> Result<Vec<Timer>, StoreError> {
         let start = block * TIMERS_PER_BLOCK;
         let offsets = start + i64::from(bits.trailing_zeros())
@@ -218,7 +213,6 @@ pub(crate) struct WaitingRecord {
 impl WaitingRecord {
     /// Returns `None` if the record names no valid destination, or its topic was deleted.
     pub(crate) fn of(record: MessageView, store: &Store) -> Option<Self> {
-        // `added` reads a property that the broker added when it parked the message.
         let topic = added(record.properties(), property::REAL_TOPIC)?.to_owned();
         let queue_id = added(record.properties(), property::REAL_QID)?
             .parse()

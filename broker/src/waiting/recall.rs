@@ -1,13 +1,10 @@
-//! Recalls (cancels) a timed message before it is due. Success guarantees that the message is never delivered.
+//! Recalls a timer before it is due. Success guarantees that the message is never delivered.
 //!
-//! A timed message waits as a record, a *timer*, in an internal queue. It can have several such copies: a producer may
-//! retry the send, and the broker *moves* old timers to the end of the commit log, so that old log files can be
-//! deleted. A timer is *finished* once it is delivered, moved or recalled. The journal (the broker's metadata log)
-//! records that a timer is finished, but not why. A recall finds all copies through the key index, and marks them as
-//! finished.
+//! A message can have several copies in the timer queue, from retried sends and from moves. A recall finds all of them
+//! through the key index, and marks them as finished.
 //!
-//! So a finished copy may or may not have been delivered. The only way to tell is to search the destination topic for
-//! the delivered message, whose `Origin` is the copy's offset in the timer queue.
+//! The journal records that a timer is finished, but not why. The only way to tell whether it was delivered is to
+//! search the destination topic for the delivered message, whose `Origin` is the copy's offset in the timer queue.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -71,7 +68,6 @@ impl Waiting {
             )));
         }
         let finished = &self.log.tables().timers;
-        // For each copy: (offset in the timer queue, whether it is finished).
         let finished_states = |copies: &[MessageView]| -> Vec<(i64, bool)> {
             copies
                 .iter()
@@ -102,7 +98,6 @@ impl Waiting {
                     "the message does not wait at this broker, and retention has deleted the part of the log that tells whether it was delivered",
                 ));
             }
-            // A delivered message names, as its origin, the offset in the timer queue from which it was copied.
             let is_delivery_of_copy = |message: &MessageView| match Origin::of(message) {
                 Some(Origin::Timed(origin)) => {
                     let properties = message.properties();
@@ -167,8 +162,8 @@ impl Waiting {
             Ok(None)
         };
         let mut offset = timer.queue_offset();
-        // `tables().timers` holds the finished timers. While this one is finished, follow it to its moved copy. A
-        // finished timer that was neither moved nor delivered was recalled.
+        // While this timer is finished, follow it to its moved copy. A finished timer that was neither moved nor
+        // delivered was recalled.
         while self.log.tables().timers.contains(offset) {
             match copy_in(TIMER_TOPIC, offset)? {
                 Some(moved) if moved.queue_offset() > offset => offset = moved.queue_offset(),

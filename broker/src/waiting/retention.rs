@@ -1,10 +1,8 @@
-//! Protects waiting messages (timed, delayed and transactional half messages) from commit log retention. Masters and
-//! slaves retain the log from the oldest waiting message on. To free an old file, the master moves its waiting messages
-//! to the end of the log, and disk space is reserved for those copies.
+//! Protects waiting messages from commit log retention. Masters and slaves retain the log from the oldest waiting
+//! message on. To free an old file, the master moves its waiting messages to the end of the log, and disk space is
+//! reserved for those copies.
 //!
-//! Waiting messages are kept in system queues (`WaitQueue`). The broker's metadata is in the commit log too, as the
-//! "journal". Before its last snapshot can be deleted, a new one must be written, so space is reserved for that as
-//! well.
+//! The journal's last snapshot can be deleted only after a new one is written, so space is reserved for that as well.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -97,7 +95,6 @@ impl Waiting {
         self.set_any_waiting(true);
     }
 
-    /// Reserves `len` bytes, the maximum size of the journal's next snapshot.
     fn reserve_for_snapshot(&self, len: i64) {
         let reserve = &self.state.reserve;
         reserve.snapshot_len.store(len, Ordering::Relaxed);

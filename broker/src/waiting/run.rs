@@ -1,7 +1,5 @@
-//! The master's delivery thread for messages that wait in internal queues: timed messages ("timers"), which have their
-//! own due time, and delayed messages, which have one queue for each fixed delay level. The thread delivers due
-//! messages, and copies waiting ones out of commit log files that are to be deleted. It sleeps until the next message
-//! is due or a new one arrives.
+//! The master's thread that delivers due timers and delayed messages, and moves waiting ones. It sleeps until the next
+//! message is due or a new one arrives.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -13,7 +11,6 @@ use crate::base::Refusal;
 use super::queue::WaitQueue;
 use super::{Waiting, Work};
 
-/// Backoff after a failure.
 const BACKOFF_MS: i64 = 100;
 /// Maximum sleep, so that the thread notices a clock change, or that the log cleaner wants to delete a file.
 const MAX_SLEEP_MS: i64 = 1_000;
@@ -60,13 +57,12 @@ impl Waiting {
         timers_busy_since: &mut Option<Instant>,
     ) -> i64 {
         let latest_wakeup_ms = now_ms + MAX_SLEEP_MS;
-        // The broker does not serve clients yet, because it is still fetching the cluster's topic settings from the
-        // name servers. Deliver nothing: if a topic was deleted meanwhile, a delivery would look like a new message of
-        // that topic.
+        // The broker does not serve clients yet, because it has not caught up with the catalog. Deliver nothing: if a
+        // topic was deleted meanwhile, a delivery would look like a new message of that topic.
         if !self.log.catch_up.serves() {
             return now_ms + BACKOFF_MS;
         }
-        // This broker is master, since only a master can write to the journal (the broker's metadata log).
+        // Only a master can write to the journal.
         if self.log.journal.writer().is_ok() {
             return latest_wakeup_ms.min(self.process_queues(now_ms, timers_busy_since));
         }
@@ -75,7 +71,6 @@ impl Waiting {
         latest_wakeup_ms
     }
 
-    /// Wakes the delivery thread, so that it notices the shutdown.
     pub(crate) fn stop_delivery(&self) {
         self.delay.arrived();
     }
@@ -102,8 +97,7 @@ impl Waiting {
             .iter()
             .find_map(|served| served.as_ref().err());
         self.state.record_outcome(Work::DelayLevels, failure);
-        // Half messages (those of open transactions) are moved by the transaction checker. Wake it if some have to
-        // move; otherwise clear its last reported error.
+        // Half messages are moved by the transaction checker.
         if self.half_messages_block_cleanup() {
             self.state.half_messages_block_cleanup.notify_one();
         } else {
@@ -115,8 +109,6 @@ impl Waiting {
             .fold(next_timer_ms, i64::min)
     }
 
-    /// Whether the oldest half message that still waits for the transaction checker is in a log file that is to be
-    /// deleted.
     fn half_messages_block_cleanup(&self) -> bool {
         let (Some(delete_below), Some(queue)) =
             (self.moves_below(), WaitQueue::half_messages(&self.store))

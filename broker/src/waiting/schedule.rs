@@ -1,9 +1,8 @@
-//! Orders timed messages ("timers") by due time. Timers lie in one queue in arrival order, which is divided into blocks
-//! of `TIMERS_PER_BLOCK` consecutive offsets. Memory holds only the earliest timer of each block; the others are read from the
-//! queue when that one is due. So ten million timers take a few megabytes, however their times are spread.
+//! Orders timers by due time. They lie in their queue in arrival order. Memory holds only the earliest timer of each
+//! block; the others are read from the queue when that one is due. So ten million timers take a few megabytes, however
+//! their times are spread.
 //!
-//! A timer is *finished* once it has been delivered, recalled, or copied to the end of the log to free an old log file;
-//! `FinishedTimers` records which are. Until then it is *waiting*. Each round of delivery goes like this:
+//! Each round of delivery goes like this:
 //!
 //! 1. `load_new` adds the timers that have arrived.
 //! 2. `take_due` reads the block of the earliest timer, hands out what is due, and keeps the earliest of the rest. It
@@ -44,7 +43,6 @@ pub(crate) trait TimerEntries {
     fn read(&self, block: i64, bits: u128) -> Result<Vec<Timer>, StoreError>;
 }
 
-/// A priority queue of the waiting timers.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Schedule {
     /// The timers below this queue offset have been loaded.
@@ -59,7 +57,7 @@ pub(crate) struct Schedule {
 }
 
 impl Schedule {
-    /// Resets the schedule if the store has repaired queue entries, since a corrupt entry may have supplied a wrong due
+    /// Resets the schedule if the store has repaired queue entries, since a damaged entry may have supplied a wrong due
     /// time.
     pub(super) fn reset_if_corrected(&mut self, corrected_entries: u64) {
         if self.corrected_entries != corrected_entries {
@@ -70,7 +68,6 @@ impl Schedule {
         }
     }
 
-    /// Adds the timers that have arrived since the last call.
     pub(crate) fn load_new(
         &mut self,
         entries: &impl TimerEntries,

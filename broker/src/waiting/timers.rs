@@ -1,8 +1,4 @@
-//! Drives timed messages ("timers") on a master. A timer waits as a record in the commit log. When it is due, it
-//! is *delivered*: copied to its real topic. If its log file is to be deleted before then, it is *moved*: copied to the
-//! end of the log.
-//!
-//! Timers are tracked in *blocks* of `TIMERS_PER_BLOCK` consecutive offsets of their internal queue.
+//! Delivers and moves timers on a master.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -25,10 +21,9 @@ const MAX_BATCH_BYTES: i64 = 256 << 10;
 /// Timers are moved only if more than 1/8 of the log is other data. Otherwise moving would copy much and free little.
 const MIN_GAIN_DIVISOR: i64 = 8;
 
-/// Upper bounds of the buckets of the delivery lateness histogram.
 pub(crate) const LATENESS_BUCKETS_MS: [i64; 8] = [2, 5, 10, 50, 250, 1_000, 10_000, 60_000];
 
-/// The state for timers that is only in memory. Which timers are finished is stored durably elsewhere.
+/// The state for timers that is only in memory.
 #[derive(Debug, Default)]
 pub(crate) struct Timers {
     /// The waiting timers by due time. Empty on a slave.
@@ -41,7 +36,6 @@ pub(crate) struct Timers {
     /// The number of deliveries in each lateness bucket, plus an overflow bucket.
     pub(crate) lateness_counts: [AtomicU64; LATENESS_BUCKETS_MS.len() + 1],
     pub(crate) lateness_sum_ms: AtomicU64,
-    /// The number of timers that were cancelled by a recall.
     pub(crate) recalled: AtomicU64,
 }
 
@@ -65,7 +59,6 @@ impl Waiting {
         self.timers.listings_by_key.expire();
         let mut schedule = self.timers.schedule.lock();
         let finished = &self.log.tables().timers;
-        // Rebuild the schedule if the store has repaired queue entries, which may have had wrong due times.
         schedule.reset_if_corrected(self.store.reader().corrected_entries());
         schedule.load_new(&queue, finished)?;
         let due = schedule.take_due(now_ms, MAX_BATCH_SIZE, &queue, finished)?;
@@ -115,14 +108,12 @@ impl Waiting {
         self.timers.listings_by_key.clear();
     }
 
-    /// How many timers wait.
     pub(crate) fn waiting_timers(&self) -> i64 {
         WaitQueue::timers(&self.store).map_or(0, |queue| {
             self.log.tables().timers.count_waiting(&queue.offsets())
         })
     }
 
-    /// How many messages wait in all delay levels.
     pub(crate) fn waiting_in_levels(&self) -> i64 {
         WaitQueue::levels(&self.store)
             .map(|(_, queue)| queue.waiting_offsets(self.log.tables()))
