@@ -1,5 +1,5 @@
 //! Writes the Prometheus metrics that count the broker's producer and consumer connections, by client language and
-//! version. A `Member` is one connected client of a producer or consumer group.
+//! version.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

@@ -19,7 +19,6 @@ use super::{bool_label, is_system};
 /// reported without times.
 const STORE_TIME_BUDGET: Duration = Duration::from_millis(300);
 
-/// A group's progress in one queue.
 struct QueueProgress {
     queue_id: i32,
     /// Offset of the first message that is not consumed.
@@ -27,8 +26,7 @@ struct QueueProgress {
     /// Offset of the first message that is not pulled.
     pull_offset: i64,
     max_offset: i64,
-    /// Only for a group that uses POP: the numbers of messages that are delivered but unacknowledged, and that wait for
-    /// delivery.
+    /// Only for a group that receives.
     in_flight_and_waiting: Option<(i64, i64)>,
 }
 
@@ -48,7 +46,6 @@ impl QueueProgress {
     }
 }
 
-/// A group's progress in all queues of a topic.
 struct Progress {
     group: String,
     topic: String,

@@ -1,6 +1,4 @@
-//! Prometheus metrics of send deduplication. A topic with the attribute `dedup.window` remembers its messages for that
-//! long, and does not store a repeated send. The metrics give each topic's actual and configured window, the duplicates
-//! detected, and the memory used.
+//! Prometheus metrics of send deduplication.
 
 use std::fmt;
 
@@ -10,8 +8,6 @@ use crate::services::Broker;
 
 use super::gauge_value;
 
-/// Writes three metric families labelled by topic, and one unlabelled gauge. A family borrows the writer, so it is
-/// dropped before the next one begins.
 pub(super) fn write_metrics(broker: &Broker, writer: &mut Series<'_>) -> fmt::Result {
     let dedup = &broker.sends.dedup;
     let windows = dedup.stats();

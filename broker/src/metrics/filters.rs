@@ -1,8 +1,7 @@
 //! The Prometheus metric of type mismatches in message filters.
 //!
-//! A filter expression can be attached to a consumer group and topic. A mismatch is a message with a field whose type
-//! the expression cannot compare. Mismatches are counted by *kind*: the field's path, the type found there, and a hint
-//! for the filter's author.
+//! A mismatch is a message with a field whose type an attached expression cannot compare. Mismatches are counted by
+//! *kind*: the field's path, the type found there, and a hint for the filter's author.
 
 use std::fmt;
 

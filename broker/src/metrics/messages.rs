@@ -16,7 +16,6 @@ use super::{bool_label, is_system};
 /// The pseudo consumer group under which RocketMQ 5.x reports the delivery of delayed messages.
 const SCHEDULE_GROUP: &str = "SCHEDULE_CONSUMER";
 
-/// The stored messages of one topic and message type.
 struct StoredRow {
     topic: Box<str>,
     message_type: &'static str,

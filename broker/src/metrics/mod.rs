@@ -2,8 +2,7 @@
 //! (`BrokerMetricsManager`, `DefaultStoreMetricsManager` and `RemotingMetricsManager` of RocketMQ 5.3.3). Names that
 //! 5.x does not have start with `minimq_`. The values are read from the broker's state at each scrape.
 //!
-//! In the `Monitored` trait, `figures` writes the metrics, and `trouble` is the most severe health problem. To add
-//! metrics for another component, add a file here and list its function in `COLLECTORS`.
+//! To add metrics for another component, add a file here and list its function in `COLLECTORS`.
 
 mod archive;
 mod clients;
@@ -29,7 +28,6 @@ use crate::services::Broker;
 
 pub(crate) use start::{StartupStatus, start_monitoring};
 
-/// Writes the metrics of one component.
 type Collector = fn(&Broker, &mut Series<'_>) -> fmt::Result;
 
 const COLLECTORS: &[Collector] = &[
@@ -77,7 +75,6 @@ impl Monitored for Broker {
         COLLECTORS
             .iter()
             .try_for_each(|collect| collect(self, series))?;
-        // Add the metrics of the proxy in this process, if there is one.
         self.proxy
             .get()
             .into_iter()
@@ -86,7 +83,6 @@ impl Monitored for Broker {
     }
 }
 
-/// A boolean as a label value.
 fn bool_label(value: bool) -> &'static str {
     if value { "true" } else { "false" }
 }

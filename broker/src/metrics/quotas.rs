@@ -1,5 +1,4 @@
-//! Prometheus metrics of the broker's quotas: their limits, their use, and how often they have throttled a request. A
-//! quota is a rate limit of a topic, consumer group or account, which is called its *owner*.
+//! Prometheus metrics of the broker's quotas: their limits, their use, and how often they have throttled a request.
 
 use std::fmt;
 
@@ -38,7 +37,6 @@ fn labels(quota: &QuotaUsage) -> [(&str, &str); 3] {
 }
 
 pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
-    // The predicate selects quotas by owner; metrics cover all of them.
     let quotas = broker.quotas.usage(|_, _| true);
     for (name, help, value) in COUNTERS {
         let mut family = series.family(name, help)?;

@@ -16,8 +16,7 @@ const LAG_HELP: &str = "Bytes of the master's log that a slave lacks";
 pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     let status = broker.replication.status();
     if !status.master {
-        // This broker is a slave ("HA client" in RocketMQ's field names). `master_flush_offset` is the end of the
-        // master's log, and `max_offset` the end of the local log.
+        // RocketMQ's field names call a slave an "HA client". `master_flush_offset` is the end of the master's log.
         let replica = status.ha_client_runtime_info;
         let lag_bytes = replica.master_flush_offset - replica.max_offset;
         series.one(LAG_METRIC, LAG_HELP, lag_bytes)?;
@@ -29,7 +28,6 @@ pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Re
             i64::from(is_replicating),
         );
     }
-    // This broker is a master. It has one HA connection for each slave, whose `diff` is that slave's lag in bytes.
     let slaves = gauge_value(status.ha_connection_info.len());
     let help = "Slaves connected to this master";
     series.one("minimq_replication_slaves", help, slaves)?;

@@ -16,7 +16,6 @@ pub(crate) struct StartupStatus {
 }
 
 impl StartupStatus {
-    /// Stores the progress of the commit log's recovery, for later readiness checks and scrapes.
     pub(crate) fn set_progress(&self, progress: RecoveryProgress) {
         *self.progress.lock() = Some(progress);
     }
@@ -34,7 +33,6 @@ impl Monitored for StartupStatus {
         })
     }
 
-    /// Writes the recovery metrics. Each call of `series.one` writes a metric with a single sample.
     fn figures(&self, series: &mut Series<'_>) -> fmt::Result {
         let progress = *self.progress.lock();
         let (scanned, total) = progress.map_or((0, 0), |p| (p.scanned, p.total));

@@ -1,5 +1,5 @@
 //! General Prometheus gauges of the broker: the numbers of topics, groups, long polls and filter servers, its start
-//! time, and how far it has applied the catalog (the cluster-wide metadata).
+//! time, and how far it has applied the catalog.
 
 use std::fmt;
 
@@ -9,7 +9,6 @@ use crate::services::Broker;
 
 use super::gauge_value;
 
-/// Writes the gauges. Each `series.one(name, help, value)` writes a metric with a single sample.
 pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     let config = broker.config.get();
     series.one(

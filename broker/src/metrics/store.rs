@@ -1,6 +1,4 @@
-//! Writes the Prometheus metrics of the broker's message store: disk space, flush and dispatch lag, recovery,
-//! corruption, backups, the scrub (a background integrity check of the commit log), delayed messages and operation
-//! counters.
+//! Prometheus metrics of the store.
 
 use std::collections::HashSet;
 use std::fmt;
@@ -127,7 +125,6 @@ fn write_disk_space(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     Ok(())
 }
 
-/// The number of pending delayed messages, by delay level.
 fn write_delayed_counts(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     let mut family = series.family(
         "minimq_delayed_messages",

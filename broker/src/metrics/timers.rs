@@ -1,5 +1,4 @@
-//! Prometheus metrics of timed (scheduled) messages: how many await their delivery time, how many were recalled
-//! (cancelled), and how late they were delivered.
+//! Prometheus metrics of timers: how many wait, how many were recalled, and how late they were delivered.
 
 use std::fmt;
 use std::sync::atomic::Ordering;
@@ -9,7 +8,6 @@ use minimq_common::monitoring::{Histogram, Series};
 use crate::services::Broker;
 use crate::waiting::LATENESS_BUCKETS_MS;
 
-/// Each call of `series.one` writes one metric, given its name, help text and value.
 pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     // Only the master reports these, because dashboards sum over all brokers.
     if broker.config.get().is_slave() {
@@ -33,7 +31,6 @@ pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Re
         .chain([f64::INFINITY]);
     let lateness = Histogram {
         sum: seconds(timers.lateness_sum_ms.load(Ordering::Relaxed) as f64),
-        // The buckets, as `(upper bound, count)`.
         classes: upper_bounds
             .zip(
                 timers

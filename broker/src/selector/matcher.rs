@@ -1,13 +1,6 @@
 //! Decides which messages the store returns for a pull, by the pull's tag filter or SQL filter ("selector").
 //! Corresponds to `ExpressionMessageFilter` of RocketMQ 4.9.8, including the filtering of retry topics
 //! (`filterSupportRetry`).
-//!
-//! Consumer groups register their SQL filters with the broker. When a message is added to its consume queue, the broker
-//! can evaluate those filters and store the results as a bloom filter in an extension of the queue entry (`ExtUnit`).
-//! These "stored bits" let a pull skip a message without reading it.
-//!
-//! The bits are valid only for messages stored after the group registered its filter, and only while the pull uses that
-//! same filter. The group may change its filter during a read, so the caller checks `PullMatcher::holds` afterwards.
 
 use minimq_protocol::message::RecordRef;
 use minimq_protocol::name;

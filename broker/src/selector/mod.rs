@@ -1,10 +1,8 @@
-//! The message filters that a broker evaluates for its consumers: tag lists and SQL92 expressions ("selectors").
+//! The message filters that a broker evaluates for its consumers: tag lists and SQL92 expressions (*selectors*).
 //!
-//! - `pull_filter` compiles a subscription into a filter, and `matcher` applies it to the messages of a pull.
-//! - `registered` keeps the SQL filters that consumer groups register in their heartbeats.
-//! - `bloom` is the per-message bloom filter that records which registered filters match. `stored_bits` tests it during
-//!   a pull, to skip messages without reading them.
-//! - `timed` ends a slow filtered read at a deadline.
+//! Groups *register* their SQL filters by heartbeat. When a message is dispatched, its topic's registered filters are
+//! evaluated, and the matches become the stored bits in an extension of its queue entry (`ExtUnit`). A pull whose
+//! filter's bits are not all set skips the message without reading it.
 
 pub mod bloom;
 mod matcher;

@@ -11,11 +11,9 @@ use crate::base::Mutex;
 
 use super::sql::{Selector, SelectorError};
 
-/// Maximum number of cached selectors. The cache serves pulls that carry their expression in each request.
+/// The cache serves pulls that carry their expression in each request.
 const MAX_CACHED_SELECTORS: usize = 1000;
-/// Maximum memory of the cached selectors.
 const MAX_CACHE_BYTES: usize = 32 << 20;
-/// Maximum length of a tag expression.
 const MAX_TAG_LIST_BYTES: usize = 1 << 20;
 
 /// Which messages a pull returns.

@@ -1,14 +1,9 @@
 //! The SQL filters that consumer groups register by heartbeat (`ConsumerFilterManager` of RocketMQ 4.9.8). They are
-//! saved in `consumerFilter.json`, and replicated through the journal, the broker's log of metadata changes. A
-//! `Selector` is a filter's compiled expression.
+//! saved in `consumerFilter.json`, and replicated through the journal.
 //!
-//! When a message is dispatched to its consume queue, its topic's filters are evaluated and the matches are stored with
-//! the queue entry as bloom filter *bits* (`bits_of`). A pull whose filter's bits are not all set skips the message
-//! without reading it.
-//!
-//! The bits' positions depend only on group and topic, not on the expression. For a message that was dispatched before
-//! the filter was registered, they are unset or belong to the group's previous filter, and a pull could wrongly skip
-//! it. So each filter has a time, `bits_valid_after_ms`, up to which pulls ignore the bits.
+//! The positions of the stored bits depend only on group and topic, not on the expression. For a message that was
+//! dispatched before the filter was registered, they are unset or belong to the group's previous filter, and a pull
+//! could wrongly skip it. So each filter has a time, `bits_valid_after_ms`, up to which pulls ignore the bits.
 //!
 //! A filter that no consumer uses is *dead*. Its bits are still computed, so a heartbeat can revive it, until `save`
 //! removes it after a while.
@@ -72,7 +67,6 @@ pub struct RegisteredFilters {
     file: SavedFile,
     /// The latest store time of any message whose bits were computed, or that was stored before the broker started.
     newest_ms: AtomicI64,
-    /// Number of filters created so far.
     next_generation: AtomicI64,
 }
 
@@ -244,7 +238,6 @@ impl RegisteredFilters {
         self.len() == 0
     }
 
-    /// Group and subscription of each filter.
     pub(crate) fn subscriptions(&self) -> Vec<(String, SubscriptionData)> {
         let topics = self.topics.read();
         let all = topics
@@ -446,7 +439,6 @@ fn mark_unused(
     }
 }
 
-/// The version of the filter that a group has on the topic of this subscription.
 fn version_of(topics: &Topics, group: &str, subscription: &SubscriptionData) -> Option<i64> {
     Some(
         topics

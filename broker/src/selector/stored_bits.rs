@@ -1,9 +1,5 @@
 //! Lets a pull skip a message that its SQL filter does not match, without reading the message
 //! (`ExpressionMessageFilter` of RocketMQ 4.9.8).
-//!
-//! Each registered SQL filter has a few bit positions in a Bloom filter bitmap. For each message, the broker sets the
-//! bits of the filters that match, and stores the bitmap in an `ExtUnit`, an entry of the consume queue's extension
-//! file.
 
 use std::sync::Arc;
 

@@ -54,8 +54,6 @@ struct DeadlineFilter<'a, 'f> {
 }
 
 impl MessageFilter for DeadlineFilter<'_, '_> {
-    /// Pre-filters by the consume queue entry (the tag hash and the optional extension data), before the record is
-    /// read.
     fn matches_entry(&mut self, tags_code: Option<i64>, extension: Option<&ExtUnit>) -> bool {
         self.stopped_at.is_none() && self.filter.matches_entry(tags_code, extension)
     }

@@ -1,6 +1,5 @@
-//! Per-connection caches of statistics counters (`Item`), so that counting a send ("put") or a pull ("get") takes no
-//! lock and formats no key. A cache is cleared when the generation of `Stats` changes, which means that counters were
-//! removed.
+//! Per-connection caches of statistics counters (`Item`), so that counting a send or a pull takes no lock and formats
+//! no key. A cache is cleared when the generation of `Stats` changes, which means that counters were removed.
 
 use std::collections::BTreeMap;
 use std::collections::HashMap;
@@ -13,7 +12,6 @@ use super::{Item, Kind, MessageType, PullProgress, Puts, Sizes, Stats};
 /// Maximum number of entries in a cache. A full cache is cleared.
 const MAX_ENTRIES: usize = 4000;
 
-/// The counters for the sends to one topic.
 #[derive(Debug)]
 struct PutItems {
     message_count: Arc<Item>,
@@ -99,7 +97,6 @@ impl PutCache {
         let messages = stored.messages();
         let bytes = stored.bytes();
         stats.broker_put.add(messages, stored.calls);
-        // Update the per-level counters if these messages were stored with a delay level.
         stats.count_if_delayed(stored.topic, stored.queue_id, messages, bytes);
     }
 }

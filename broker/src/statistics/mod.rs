@@ -88,7 +88,6 @@ pub(crate) const UNUSED_STATS_NAMES: [&str; 4] = [
     "BROKER_GET_FROM_DISK_SIZE",
 ];
 
-/// Counts of one delay level's queue.
 #[derive(Debug)]
 struct DelayItems {
     put_nums: Arc<Item>,

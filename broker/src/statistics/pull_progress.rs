@@ -45,8 +45,7 @@ impl PullProgress {
         self.set_next(offsets.end);
     }
 
-    /// Records that filters dropped `offsets`, which extends the latest run or starts a new one. `committed` is the
-    /// group's committed offset.
+    /// `offsets` extends the latest run or starts a new one. `committed` is the group's committed offset.
     pub(crate) fn record_dropped(&self, offsets: Range<i64>, committed: i64) {
         let mut runs = self.dropped.lock();
         if offsets.start == runs.latest.end {

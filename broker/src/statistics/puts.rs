@@ -1,5 +1,5 @@
-//! Counts a topic's stored messages ("puts") by type and size, for the metrics of RocketMQ 5.x (`BrokerMetricsManager`
-//! of RocketMQ 5.3.3).
+//! Counts a topic's stored messages by type and size, for the metrics of RocketMQ 5.x (`BrokerMetricsManager` of
+//! RocketMQ 5.3.3).
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -18,7 +18,6 @@ const HOUR_STRIDE: u64 = 60;
 const DAY_STRIDE: u64 = 360;
 
 impl Stats {
-    /// Samples all statistics periodically, until the broker stops.
     pub(crate) async fn keep_sampling(
         &self,
         store: &Store,
@@ -33,7 +32,6 @@ impl Stats {
                 _ = ticks.tick() => {}
             }
             let now_ms = clock.now_ms();
-            // The store's throughput is sampled every second, and all other counters every `SAMPLE_INTERVAL`.
             let appended = &store.log_store().counters().appended_messages;
             self.store.tick(now_ms, appended.load(Ordering::Relaxed));
             if elapsed_seconds.is_multiple_of(SAMPLE_INTERVAL.as_secs()) {

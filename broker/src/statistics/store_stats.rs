@@ -1,6 +1,6 @@
-//! Rates and latencies of the store's writes ("puts") and reads ("gets"), for the request `GET_BROKER_RUNTIME_INFO`
-//! (`AdminBrokerProcessor` of RocketMQ 4.9.8). Put latency has two histograms: RocketMQ's coarse buckets, and fine
-//! log-linear buckets for quantiles.
+//! Rates and latencies of the store's puts and gets, for the request `GET_BROKER_RUNTIME_INFO` (`AdminBrokerProcessor`
+//! of RocketMQ 4.9.8). Put latency has two histograms: RocketMQ's coarse buckets, and fine log-linear buckets for
+//! quantiles.
 
 use std::collections::VecDeque;
 use std::fmt::Write;

@@ -43,7 +43,6 @@ impl<T: Default> Table<T> {
             .collect()
     }
 
-    /// As [`Table::all`], without the names.
     pub(super) fn values(&self) -> Vec<Arc<T>> {
         self.by_name.read().values().cloned().collect()
     }

@@ -1,5 +1,5 @@
 //! Per-topic transaction metrics: how many transactions are open, and how the others ended (`BrokerMetricsManager` of
-//! RocketMQ 5.3.3). A transaction starts when its half (uncommitted) message is stored.
+//! RocketMQ 5.3.3). A transaction starts when its half message is stored.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
