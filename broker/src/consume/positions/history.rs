@@ -1,7 +1,7 @@
 //! Decides whether to believe the offset that a consumer pulls from or commits. A running consumer keeps its offsets in
 //! memory, and two kinds of event make them wrong:
 //!
-//! - A seek (`seek.rs`).
+//! - A seek, by which an operator has moved the group.
 //! - A *fork*: the queue has lost its messages from some offset on, and gives their offsets to new ones. That happens at
 //!   offset 0 when a topic is created again, and at the log's end after a restore, a power cut or a forced election.
 //!

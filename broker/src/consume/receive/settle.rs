@@ -20,7 +20,7 @@ use crate::state::{PendingRun, ReceiptStatus, Step};
 use super::queue_ref::{PlannedSteps, QueueRef};
 use super::worker_state::GroupWorker;
 
-/// When to try again if a dead letter cannot be stored.
+/// The delay before another try if a dead letter cannot be stored.
 const DEAD_LETTER_RETRY_MS: i64 = 30_000;
 
 impl GroupWorker {

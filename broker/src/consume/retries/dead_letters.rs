@@ -293,8 +293,8 @@ impl Retries {
         )))
     }
 
-    /// Replays or discards dead letters. Returns their number too. Replayed copies are appended before the record that
-    /// marks them as handled, so a crash or a failover may duplicate a replay but loses none.
+    /// Replays or discards dead letters, and counts them. Replayed copies are appended before the record that marks
+    /// them as handled, so a crash or a failover may duplicate a replay but loses none.
     pub(crate) fn handle_letters(
         &self,
         header: &HandleDeadLettersRequest<'_>,

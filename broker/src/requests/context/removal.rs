@@ -21,8 +21,8 @@ pub(crate) enum Removal {
 }
 
 impl Removal {
-    /// If the manifest's update fails, a purge returns an error instead. A deletion still succeeds, with a warning in
-    /// the remark and in the header field `TROUBLE`.
+    /// If the manifest's update fails, a purge returns an error. A deletion still succeeds, with a warning in the
+    /// remark and in the header field `TROUBLE`.
     pub(super) async fn wait_until_recorded(
         self,
         archiver: &Arc<Archiver>,
