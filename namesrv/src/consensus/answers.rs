@@ -52,6 +52,27 @@ pub(super) fn refuse<T>(reason: impl Into<String>) -> Result<T, Refusal> {
     Err(Refusal(response::SYSTEM_ERROR, reason.into()))
 }
 
+fn health_sample_of(heartbeat: &Command) -> Result<HealthSample, Refusal> {
+    let json = heartbeat.ext.get(HEALTH_FIELD);
+    let sample = json.map(|json| HealthSample::from_json(json.as_bytes()));
+    Ok(sample.transpose()?.unwrap_or_default())
+}
+
+fn roles_answer(set: &BrokerSet, step_down: bool) -> ReportMemberResponse<'_> {
+    let in_sync: Vec<String> = set.in_sync.iter().map(i64::to_string).collect();
+    let master = set.master_member();
+    ReportMemberResponse {
+        epoch: set.epoch,
+        master_broker_id: set.master,
+        master_addr: master.map(|master| Cow::Borrowed(master.addr.as_str())),
+        ha_server_addr: master.map(|master| Cow::Borrowed(master.ha_addr.as_str())),
+        in_sync: in_sync.join(",").into(),
+        version: set.version,
+        step_down,
+        time: Some(Clock::system().now_ms()),
+    }
+}
+
 impl Consensus {
     pub(crate) fn handles(code: i32) -> bool {
         [
@@ -198,9 +219,7 @@ impl Consensus {
         if let Some(ms) = request.ext.get(HEARTBEAT_TIMEOUT_FIELD) {
             brokers.watch(&heartbeat, ms.parse()?, connection);
         }
-        let health_sample = request.ext.get(HEALTH_FIELD);
-        let health_sample = health_sample.map(|json| HealthSample::from_json(json.as_bytes()));
-        let health_sample = health_sample.transpose()?.unwrap_or_default();
+        let health_sample = health_sample_of(request)?;
         let is_too_slow = brokers.update_health(&heartbeat, health_sample, &set, self.now_ms());
         self.heartbeat_received.notify_one();
         let is_step_down_requested = brokers.should_step_down(&heartbeat, self.now_ms());
@@ -230,8 +249,6 @@ impl Consensus {
         } else {
             BrokerSet::default()
         };
-        let in_sync: Vec<String> = set.in_sync.iter().map(i64::to_string).collect();
-        let master = set.master_member();
         let success = if is_raft_leader {
             let unhealthy_members = self
                 .brokers
@@ -244,16 +261,8 @@ impl Consensus {
         } else {
             success
         };
-        Ok(success.with_header(&ReportMemberResponse {
-            epoch: set.epoch,
-            master_broker_id: set.master,
-            master_addr: master.map(|master| Cow::Borrowed(master.addr.as_str())),
-            ha_server_addr: master.map(|master| Cow::Borrowed(master.ha_addr.as_str())),
-            in_sync: in_sync.join(",").into(),
-            version: set.version,
-            step_down: is_step_down_requested || hands_over || has_foreign_state,
-            time: Some(Clock::system().now_ms()),
-        }))
+        let step_down = is_step_down_requested || hands_over || has_foreign_state;
+        Ok(success.with_header(&roles_answer(&set, step_down)))
     }
 
     async fn handle_elect_request(&self, request: &Command) -> Result<(), Refusal> {

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use minimq_protocol::header::{ElectMemberRequest, RemoveMemberRequest};
 use minimq_protocol::internal::epoch::next_generation;
 
-use super::decide::{Decision, ElectionTimes, Heartbeat, decide, elect_first};
+use super::decide::{Decision, ElectionTimes, Heartbeat, NoMasterReason, decide, elect_first};
 use super::heartbeats::{Broker, Brokers, RequestedMaster};
 use super::state::{BrokerSet, Change, Command, Member, Sets};
 
@@ -40,55 +40,18 @@ impl Brokers {
                 version: set.version,
                 change,
             };
-            // Step 1: new or changed members. Once warmed up, this name server has had time to hear from every live
-            // broker.
-            let is_warmed_up = now - listening_since > self.heartbeat_timeout_ms;
-            let alive = brokers.iter().filter(|(_, broker)| broker.is_alive(now));
-            let joining = alive
-                .clone()
-                .filter_map(|(id, broker)| broker.membership_change(*id, set, is_warmed_up));
-            let count_before = commands.len();
-            commands.extend(joining.map(command));
-            if commands.len() > count_before {
-                // Elections wait for the next round, when these members are committed.
+            let changes = self.member_changes(set, brokers, now, listening_since);
+            if !changes.is_empty() {
+                // Elections wait for the next round, when these changes are committed.
+                commands.extend(changes.into_iter().map(command));
                 continue;
             }
-            // Step 2: the master's proposal for the in-sync set.
-            let proposed = alive
-                .clone()
-                .find_map(|(id, broker)| broker.in_sync_change(*id, set));
-            if let Some(change) = proposed {
-                commands.push(command(change));
-                continue;
-            }
-            // Step 3: the election of a master.
-            let heartbeats = brokers
+            let heartbeats: BTreeMap<i64, &Heartbeat> = brokers
                 .iter()
                 .map(|(id, broker)| (*id, &broker.heartbeat))
                 .collect();
-            let times = ElectionTimes {
-                now,
-                listening_since,
-                heartbeat_timeout: self.heartbeat_timeout_ms,
-                elected_at: self
-                    .epochs
-                    .get(name)
-                    .map_or(now, |epoch_and_time| epoch_and_time.1),
-            };
-            let requested = self
-                .requested_masters
-                .get(name)
-                .filter(|requested| now < requested.until_ms);
-            let requested = requested.and_then(|requested| requested.id);
-            // `decide` makes the regular election, which waits for timeouts. Two cases need not wait: the master is
-            // already suspected or unhealthy, or all members of a new set have reported. Both are ignored if an
-            // administrator has named a master, because only `decide` honours that choice.
-            let early = self
-                .replace_master_early(set, brokers, now)
-                .or_else(|| self.elect_first_master_if_all_present(set, brokers, now))
-                .filter(|_| requested.is_none());
-            let decision =
-                early.unwrap_or_else(|| decide(set, &heartbeats, times, (requested, unclean)));
+            let times = self.election_times(name, now, listening_since);
+            let decision = self.decide_master(name, set, brokers, &heartbeats, times, unclean);
             let no_master_reason = match decision {
                 Decision::Elect {
                     master,
@@ -115,18 +78,66 @@ impl Brokers {
                 Decision::Wait => None,
                 Decision::NoCandidate(why) => Some(why),
             };
-            // Log why the set has no master only when the reason changes.
-            if self.no_master_reasons.get(name).copied() != no_master_reason {
-                match no_master_reason {
-                    Some(why) => {
-                        tracing::error!("broker set {name} has no master: {why}");
-                        self.no_master_reasons.insert(name.clone(), why);
-                    }
-                    None => _ = self.no_master_reasons.remove(name),
-                }
-            }
+            log_new_reason(&mut self.no_master_reasons, name, no_master_reason);
         }
         commands
+    }
+
+    /// The new or changed members. If there are none, the master's proposal for the in-sync set.
+    fn member_changes(
+        &self,
+        set: &BrokerSet,
+        brokers: &BTreeMap<i64, Broker>,
+        now: i64,
+        listening_since: i64,
+    ) -> Vec<Change> {
+        // Once warmed up, this name server has had time to hear from every live broker.
+        let is_warmed_up = now - listening_since > self.heartbeat_timeout_ms;
+        let mut alive = brokers.iter().filter(|(_, broker)| broker.is_alive(now));
+        let mut changes: Vec<Change> = alive
+            .clone()
+            .filter_map(|(id, broker)| broker.membership_change(*id, set, is_warmed_up))
+            .collect();
+        if changes.is_empty() {
+            changes.extend(alive.find_map(|(id, broker)| broker.in_sync_change(*id, set)));
+        }
+        changes
+    }
+
+    fn election_times(&self, name: &str, now: i64, listening_since: i64) -> ElectionTimes {
+        ElectionTimes {
+            now,
+            listening_since,
+            heartbeat_timeout: self.heartbeat_timeout_ms,
+            elected_at: self
+                .epochs
+                .get(name)
+                .map_or(now, |epoch_and_time| epoch_and_time.1),
+        }
+    }
+
+    /// `decide` makes the regular election, which waits for timeouts. Two cases need not wait: the master is already
+    /// suspected or unhealthy, or all members of a new set have reported. Both are ignored if an administrator has
+    /// named a master, because only `decide` honours that choice.
+    fn decide_master(
+        &self,
+        name: &str,
+        set: &BrokerSet,
+        brokers: &BTreeMap<i64, Broker>,
+        heartbeats: &BTreeMap<i64, &Heartbeat>,
+        times: ElectionTimes,
+        unclean: bool,
+    ) -> Decision {
+        let requested = self
+            .requested_masters
+            .get(name)
+            .filter(|requested| times.now < requested.until_ms);
+        let requested = requested.and_then(|requested| requested.id);
+        let early = self
+            .replace_master_early(set, brokers, times.now)
+            .or_else(|| self.elect_first_master_if_all_present(set, brokers, times.now))
+            .filter(|_| requested.is_none());
+        early.unwrap_or_else(|| decide(set, heartbeats, times, (requested, unclean)))
     }
 
     /// Holds a set's first election as soon as all expected members have reported. Otherwise that election waits, in
@@ -311,6 +322,22 @@ impl Brokers {
             if epoch_and_time.0 != set.epoch {
                 *epoch_and_time = (set.epoch, now);
             }
+        }
+    }
+}
+
+fn log_new_reason(
+    logged: &mut BTreeMap<String, NoMasterReason>,
+    name: &str,
+    reason: Option<NoMasterReason>,
+) {
+    if logged.get(name).copied() != reason {
+        match reason {
+            Some(why) => {
+                tracing::error!("broker set {name} has no master: {why}");
+                logged.insert(name.to_owned(), why);
+            }
+            None => _ = logged.remove(name),
         }
     }
 }

@@ -18,7 +18,7 @@ use minimq_remoting::Connection;
 
 use super::{HandlerResult, LockMode, Refusal, State, log_changes, log_changes_with, success};
 use crate::catalog;
-use crate::registry::{Registration, Unregistration};
+use crate::registry::{Registration, Registry, Unregistration};
 
 impl State {
     pub(super) fn register(
@@ -28,29 +28,13 @@ impl State {
         lock_mode: LockMode,
     ) -> HandlerResult {
         let header: RegisterBrokerRequest<'_> = request.header()?;
-        let version = request.version;
-        if version < 0 {
-            return Err(Refusal::error(format!(
-                "{version} is not a version of a broker"
-            )));
-        }
-        if header.body_crc32 != 0 && body_crc(&request.body) != header.body_crc32 {
-            return Err(Refusal::error("crc32 not match"));
-        }
-        // Refuse a deposed master, whose epoch is older than the last election.
-        if let (0, Some(consensus)) = (header.broker_id, &self.consensus)
-            && let Some(epoch) = request.ext.get(MASTER_EPOCH)
-            && let Some(master) = consensus.newer_master(header.broker_name, epoch)
-        {
-            return Err(Refusal::error(format!(
-                "the name servers have elected another master of {}, at {master}",
-                header.broker_name
-            )));
-        }
-        let body = RegisterBrokerBody::from_registration(&request.body, header.compressed, version)
-            .map_err(|error| {
-                Refusal::error(format!("Failed to decode RegisterBrokerBody: {error}"))
-            })?;
+        self.check_registration(request, &header)?;
+        let body = RegisterBrokerBody::from_registration(
+            &request.body,
+            header.compressed,
+            request.version,
+        )
+        .map_err(|error| Refusal::error(format!("Failed to decode RegisterBrokerBody: {error}")))?;
         let table = &body.topic_config_serialize_wrapper;
         let registration = Registration {
             cluster: header.cluster_name,
@@ -66,17 +50,7 @@ impl State {
         let clusters_with_catalog = self.clusters_with_catalog();
         let has_catalog = clusters_with_catalog.contains(header.cluster_name);
         let mut registry = self.registry(lock_mode)?;
-        // If this master displaces another master that is still registered, the answer reports the displaced master's
-        // address.
-        let previous_master = self
-            .view
-            .directory()
-            .brokers
-            .get(header.broker_name)
-            .and_then(|broker| broker.data().broker_addrs.remove(&0));
-        let replaced_master = previous_master.filter(|addr| {
-            header.broker_id == 0 && addr != header.broker_addr && registry.is_live(addr)
-        });
+        let replaced_master = self.displaced_master(&header, &registry);
         let registered = registry
             .register_in_cluster(&registration, has_catalog, self.now_ms())
             .map_err(|refused| {
@@ -89,35 +63,11 @@ impl State {
         }
         self.record_fingerprint(header.broker_addr, request, &registry);
         drop(registry);
-        // A master also declares whether its set admits any client, the address of its load balancer, and the address
-        // that it advertises.
         if header.broker_id == 0 {
-            if request.ext.contains(OPEN_ACCESS_FIELD) {
-                self.open_sets.write().insert(header.broker_name.to_owned());
-            } else {
-                self.open_sets.write().remove(header.broker_name);
-            }
-            for (addresses, field) in [
-                (&self.master_addresses, MASTER_ADDRESS_FIELD),
-                (&self.access_addresses, ACCESS_ADDRESS),
-            ] {
-                let mut addresses = addresses.write();
-                match request.ext.get(field) {
-                    Some(address) => {
-                        addresses.insert(header.broker_name.to_owned(), address.to_owned())
-                    }
-                    None => addresses.remove(header.broker_name),
-                };
-            }
+            self.record_declarations(header.broker_name, request);
         }
         log_changes(&registered.changes);
-        self.broker_connections
-            .insert(connection.id(), connection.clone());
-        if connection.is_closed() {
-            // The connection may have ended before it was added here. Then nothing else would remove the broker.
-            self.broker_connections.remove(&connection.id());
-            self.connection_closed(connection.id());
-        }
+        self.track_broker_connection(connection);
         let mut answer = success(request).with_header(&RegisterBrokerResponse {
             ha_server_addr: registered.ha_server_addr.as_deref(),
             master_addr: registered.master_addr.as_deref(),
@@ -141,6 +91,80 @@ impl State {
             answer,
             clusters_with_catalog,
         ))
+    }
+
+    fn check_registration(
+        &self,
+        request: &Command,
+        header: &RegisterBrokerRequest<'_>,
+    ) -> Result<(), Refusal> {
+        let version = request.version;
+        if version < 0 {
+            return Err(Refusal::error(format!(
+                "{version} is not a version of a broker"
+            )));
+        }
+        if header.body_crc32 != 0 && body_crc(&request.body) != header.body_crc32 {
+            return Err(Refusal::error("crc32 not match"));
+        }
+        // Refuse a deposed master, whose epoch is older than the last election.
+        if let (0, Some(consensus)) = (header.broker_id, &self.consensus)
+            && let Some(epoch) = request.ext.get(MASTER_EPOCH)
+            && let Some(master) = consensus.newer_master(header.broker_name, epoch)
+        {
+            return Err(Refusal::error(format!(
+                "the name servers have elected another master of {}, at {master}",
+                header.broker_name
+            )));
+        }
+        Ok(())
+    }
+
+    /// The address of another master of the set that is still registered, if the sender is a master.
+    fn displaced_master(
+        &self,
+        header: &RegisterBrokerRequest<'_>,
+        registry: &Registry,
+    ) -> Option<String> {
+        let previous_master = self
+            .view
+            .directory()
+            .brokers
+            .get(header.broker_name)
+            .and_then(|broker| broker.data().broker_addrs.remove(&0));
+        previous_master.filter(|addr| {
+            header.broker_id == 0 && addr != header.broker_addr && registry.is_live(addr)
+        })
+    }
+
+    /// A master declares whether its set admits any client, the address of its load balancer, and the address that it
+    /// advertises.
+    fn record_declarations(&self, set: &str, request: &Command) {
+        if request.ext.contains(OPEN_ACCESS_FIELD) {
+            self.open_sets.write().insert(set.to_owned());
+        } else {
+            self.open_sets.write().remove(set);
+        }
+        for (addresses, field) in [
+            (&self.master_addresses, MASTER_ADDRESS_FIELD),
+            (&self.access_addresses, ACCESS_ADDRESS),
+        ] {
+            let mut addresses = addresses.write();
+            match request.ext.get(field) {
+                Some(address) => addresses.insert(set.to_owned(), address.to_owned()),
+                None => addresses.remove(set),
+            };
+        }
+    }
+
+    fn track_broker_connection(&self, connection: &Connection) {
+        self.broker_connections
+            .insert(connection.id(), connection.clone());
+        if connection.is_closed() {
+            // The connection may have ended before it was added here. Then nothing else would remove the broker.
+            self.broker_connections.remove(&connection.id());
+            self.connection_closed(connection.id());
+        }
     }
 
     pub(super) fn unregister(

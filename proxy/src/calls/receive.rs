@@ -37,7 +37,7 @@ use crate::calls::discovery::no_readable_queue;
 use crate::calls::membership::filter_of;
 use crate::calls::settle::{Backoff, PUSH_HANDLE_SUFFIX, Receipt};
 use crate::sessions::member::DEFAULT_GRPC_MESSAGE_LIMIT;
-use crate::upstream::routes::Broker;
+use crate::upstream::routes::{Broker, Route};
 use crate::wire::memory::RequestCharge;
 use crate::wire::message::{self, HostTextCache};
 use crate::wire::responses::{Frames, append};
@@ -253,33 +253,7 @@ async fn wait_for_messages(
             // `describe` creates the topic if the brokers allow that.
             (route, _) = call.describe(topic, None).await?;
         }
-        let mut brokers: Vec<_> = route
-            .brokers
-            .iter()
-            .filter(|broker| broker.read_queues > 0)
-            .collect();
-        if let Some(at) = brokers
-            .iter()
-            .position(|broker| broker.name == requested_broker)
-        {
-            brokers.rotate_left(at);
-            brokers.truncate(if receive.auto_renew { 1 } else { brokers.len() });
-        }
-        let is_healthy = |broker: &&Broker| {
-            broker
-                .master()
-                .is_ok_and(|address| !call.context.routes.is_suspect(address))
-        };
-        // With several brokers, first ask each without waiting, then poll each briefly.
-        let poll_time = match brokers.len() {
-            1 => call.context.timings.poll,
-            _ if is_first_round => Duration::ZERO,
-            _ => call.context.timings.short_poll,
-        };
-        // Skip brokers that have no master or have failed recently, unless no others are left.
-        if brokers.iter().any(is_healthy) {
-            brokers.retain(is_healthy);
-        }
+        let (brokers, poll_time) = plan_round(receive, &route, requested_broker, is_first_round);
         let mut refusal = None;
         // Whether a broker has answered "no messages" in this round, as opposed to failing.
         let mut has_empty_answer = false;
@@ -347,6 +321,43 @@ async fn wait_for_messages(
             (false, false) => return Err(refusal.unwrap_or_else(|| no_readable_queue(topic))),
         };
     }
+}
+
+/// The brokers to poll in one round, in their order, and how long each may wait.
+fn plan_round<'r>(
+    receive: &ReceiveRequest,
+    route: &'r Route,
+    requested_broker: &str,
+    is_first_round: bool,
+) -> (Vec<&'r Broker>, Duration) {
+    let context = &receive.call.context;
+    let mut brokers: Vec<_> = route
+        .brokers
+        .iter()
+        .filter(|broker| broker.read_queues > 0)
+        .collect();
+    if let Some(at) = brokers
+        .iter()
+        .position(|broker| broker.name == requested_broker)
+    {
+        brokers.rotate_left(at);
+        brokers.truncate(if receive.auto_renew { 1 } else { brokers.len() });
+    }
+    let is_healthy = |broker: &&Broker| {
+        broker
+            .master()
+            .is_ok_and(|address| !context.routes.is_suspect(address))
+    };
+    // With several brokers, first ask each without waiting, then poll each briefly.
+    let poll_time = match brokers.len() {
+        1 => context.timings.poll,
+        _ if is_first_round => Duration::ZERO,
+        _ => context.timings.short_poll,
+    };
+    if brokers.iter().any(is_healthy) {
+        brokers.retain(is_healthy);
+    }
+    (brokers, poll_time)
 }
 
 /// Polls one broker, which waits for up to `poll`. Returns `None` if it has no messages. A broker that answers too late

@@ -98,28 +98,7 @@ pub(crate) async fn store(call: &Call, send: ValidatedSend) -> Result<Sent> {
     {
         rules = Box::pin(call.refresh_description(&topic)).await?.1.rules;
     }
-    let only_type = rules.only_type;
-    if first.message_type == message_type::PRIORITY && only_type != Some(first.message_type) {
-        let reason = format!(
-            "topic {topic} has no priorities: use another topic, or `mqadmin topic alter {topic} --set message.type=PRIORITY`"
-        );
-        return Err(Refusal::new(
-            code::MESSAGE_PROPERTY_CONFLICT_WITH_TYPE,
-            reason,
-        ));
-    }
-    if let Some((_, name)) = message_type::ALL
-        .iter()
-        .find(|(kind, _)| Some(*kind) == only_type && *kind != first.message_type)
-    {
-        let reason = format!(
-            "topic {topic} takes only messages of type {name}: use another topic, or `mqadmin topic alter {topic} --set message.type=MIXED`"
-        );
-        return Err(Refusal::new(
-            code::MESSAGE_PROPERTY_CONFLICT_WITH_TYPE,
-            reason,
-        ));
-    }
+    check_message_type(&topic, rules.only_type, first.message_type)?;
     let is_transactional = first.message_type == message_type::TRANSACTION;
     let mut may_be_stored = false;
     let sending = send_with_retries(call, &topic, rules, &messages, &mut may_be_stored);
@@ -165,12 +144,44 @@ pub(crate) async fn store(call: &Call, send: ValidatedSend) -> Result<Sent> {
             is_duplicate: false,
         });
     let mut entries: Vec<_> = entries.collect();
-    // With deduplication, the offsets need not be consecutive. The broker then lists where each message is stored, and
-    // a duplicate gets the offset and id of its original.
-    let placements = placements
-        .unwrap_or_default()
-        .split(',')
-        .map_while(Placement::parse);
+    apply_placements(&mut entries, placements.unwrap_or_default());
+    Ok(Sent {
+        broker,
+        messages: entries,
+        transaction_id,
+        recall_handle: stored.recall_handle.unwrap_or_default().to_owned(),
+    })
+}
+
+fn check_message_type(topic: &str, only_type: Option<i32>, sent_type: i32) -> Result<()> {
+    if sent_type == message_type::PRIORITY && only_type != Some(sent_type) {
+        let reason = format!(
+            "topic {topic} has no priorities: use another topic, or `mqadmin topic alter {topic} --set message.type=PRIORITY`"
+        );
+        return Err(Refusal::new(
+            code::MESSAGE_PROPERTY_CONFLICT_WITH_TYPE,
+            reason,
+        ));
+    }
+    if let Some((_, name)) = message_type::ALL
+        .iter()
+        .find(|(kind, _)| Some(*kind) == only_type && *kind != sent_type)
+    {
+        let reason = format!(
+            "topic {topic} takes only messages of type {name}: use another topic, or `mqadmin topic alter {topic} --set message.type=MIXED`"
+        );
+        return Err(Refusal::new(
+            code::MESSAGE_PROPERTY_CONFLICT_WITH_TYPE,
+            reason,
+        ));
+    }
+    Ok(())
+}
+
+/// With deduplication, the offsets need not be consecutive. The broker then lists where each message is stored, and a
+/// duplicate gets the offset and id of its original.
+fn apply_placements(entries: &mut [Stored], list: &str) {
+    let placements = list.split(',').map_while(Placement::parse);
     for (entry, placement) in entries.iter_mut().zip(placements) {
         *entry = Stored {
             id: placement.id_for(&entry.id).to_owned(),
@@ -179,12 +190,6 @@ pub(crate) async fn store(call: &Call, send: ValidatedSend) -> Result<Sent> {
             is_duplicate: placement.first_key.is_some(),
         };
     }
-    Ok(Sent {
-        broker,
-        messages: entries,
-        transaction_id,
-        recall_handle: stored.recall_handle.unwrap_or_default().to_owned(),
-    })
 }
 
 /// Replaces `MESSAGE_BODY_EMPTY` for the Rust SDK. Its version 5.0.0 does not know that code, and panics on unknown

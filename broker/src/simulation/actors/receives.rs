@@ -126,6 +126,37 @@ impl Consumer {
             .with_header(&header)
     }
 
+    fn deadline_slack_ms(self) -> i64 {
+        if self.group == ORDERED_GROUP && self.sdk_client.is_none() {
+            DIRECT_DEADLINE_SLACK_MS
+        } else {
+            PROXY_DEADLINE_SLACK_MS
+        }
+    }
+
+    fn check_batch(self, records: &[MessageView], purged_below: i64) {
+        let Self { group, topic, .. } = self;
+        // Leave out retried messages, which appear under queue ids beyond those of any topic.
+        let topic_records = || {
+            records
+                .iter()
+                .filter(|record| record.queue_id() < MAX_QUEUES)
+        };
+        assert!(
+            topic_records().all(|record| record.physical_offset() >= purged_below),
+            "{group} receives a purged message"
+        );
+        // `DEDUP_TOPIC` is also a priority topic: higher queue ids must come first.
+        let is_by_priority = topic == DEDUP_TOPIC && group != ORDERED_GROUP;
+        assert!(
+            !is_by_priority
+                || topic_records()
+                    .rev()
+                    .is_sorted_by_key(|record| record.queue_id()),
+            "a lower priority comes first"
+        );
+    }
+
     /// Whether the group never pulls. A group that also pulls rewinds to its oldest unacknowledged message, so it may
     /// see redeliveries.
     fn only_receives(self) -> bool {
@@ -176,12 +207,7 @@ impl Client {
         let late_ms =
             now_ms() - started_ms - header.poll_time - (self.stalled_ms() - stalled_before);
         assert!(
-            late_ms
-                <= if group == ORDERED_GROUP && consumer.sdk_client.is_none() {
-                    DIRECT_DEADLINE_SLACK_MS
-                } else {
-                    PROXY_DEADLINE_SLACK_MS
-                },
+            late_ms <= consumer.deadline_slack_ms(),
             "a receive of {group} is answered {late_ms} ms after its deadline"
         );
         let answer = answer.ok()?;
@@ -192,25 +218,7 @@ impl Client {
             ..
         } = answer.header().unwrap();
         let records = Vec::from_iter(split_records(answer.body.clone()).map(Result::unwrap));
-        // Leave out retried messages, which appear under queue ids beyond those of any topic.
-        let topic_records = || {
-            records
-                .iter()
-                .filter(|record| record.queue_id() < MAX_QUEUES)
-        };
-        assert!(
-            topic_records().all(|record| record.physical_offset() >= purged_below),
-            "{group} receives a purged message"
-        );
-        // `DEDUP_TOPIC` is also a priority topic: higher queue ids must come first.
-        let is_by_priority = topic == DEDUP_TOPIC && group != ORDERED_GROUP;
-        assert!(
-            !is_by_priority
-                || topic_records()
-                    .rev()
-                    .is_sorted_by_key(|record| record.queue_id()),
-            "a lower priority comes first"
-        );
+        consumer.check_batch(&records, purged_below);
         let deliveries = records.iter().map(|record| {
             let message_index = self.model.get().record_delivery(group, record);
             let key = DeliveryKey {
