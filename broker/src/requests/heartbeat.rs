@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use minimq_protocol::body::{ClientVersions, HeartbeatData, SubscriptionData};
+use minimq_protocol::body::{ClientVersions, ConsumerData, HeartbeatData, SubscriptionData};
 use minimq_protocol::header::{EXISTING_GROUP, SDK_WITHOUT_STREAM, sdk_peer};
 use minimq_protocol::{Command, name, perm};
 use minimq_remoting::Connection;
@@ -110,54 +110,7 @@ pub(crate) fn heartbeat(
         if request.ext.contains(EXISTING_GROUP) {
             broker.metadata.check_group_exists(group)?;
         }
-        let settings = broker.metadata.group_or_create(group);
-        // A slave gets the retry topic from its master.
-        if let Some(settings) = settings.as_ref().filter(|_| !is_slave) {
-            let flag = retry_topic_flag(consumer.unit_mode);
-            let retry = name::retry_topic(group);
-            let created = broker.metadata.topic_or_create(
-                &retry,
-                settings.retry_queue_nums,
-                perm::READ | perm::WRITE,
-                flag,
-            );
-            if let Err(refusal) = created {
-                // The group can consume, but messages that it sends back are refused with the reason.
-                tracing::warn!(group, topic = retry, "not created: {}", refusal.remark);
-            }
-        }
-        let topics = consumer.subscription_data_set.iter();
-        let subscriber = Member {
-            topics: topics.map(MemberTopic::of).collect(),
-            ..member.clone()
-        };
-        let changed = broker.clients.register_consumer(consumer, subscriber);
-        let subscriptions = consumer.subscription_data_set.iter();
-        let registered = broker
-            .registered_filters
-            .heartbeat(group, subscriptions, member.seen_ms);
-        filter_changes.extend(registered.into_iter().map(|subscription| Change::Filter {
-            group: group.to_owned(),
-            subscription: journal_form(subscription).into(),
-        }));
-        if changed.membership {
-            broker.positions.record_dropped_topics(group);
-        }
-        if changed.duplicate_id {
-            tracing::warn!(
-                group, client = %member.client_id, peer = %connection.peer(),
-                "the same client id is alive on another address: both will take the same queues"
-            );
-        }
-        if changed.mixed {
-            tracing::warn!(
-                group, client = %member.client_id,
-                "members of one group subscribe differently: each heartbeat replaces the others' subscription"
-            );
-        }
-        if changed.membership && settings.is_none_or(|s| s.notify_consumer_ids_changed_enable) {
-            broker.notices.add(group);
-        }
+        filter_changes.extend(register_consumer(broker, consumer, &member, is_slave));
     }
     for producer in &data.producer_data_set {
         if !producer.group_name.is_empty() {
@@ -191,4 +144,66 @@ pub(crate) fn heartbeat(
         PendingResponse::after(durability.for_change_ending_at(end), success(request))
             .and_registered(versions().0 != versions_before.0),
     )
+}
+
+/// Creates the group and its retry topic if necessary, and adds the member. Returns the changes of its SQL filters.
+fn register_consumer(
+    broker: &Broker,
+    consumer: &ConsumerData,
+    member: &Member,
+    is_slave: bool,
+) -> Vec<Change> {
+    let group = consumer.group_name.as_str();
+    let settings = broker.metadata.group_or_create(group);
+    // A slave gets the retry topic from its master.
+    if let Some(settings) = settings.as_ref().filter(|_| !is_slave) {
+        create_retry_topic(broker, consumer, settings.retry_queue_nums);
+    }
+    let topics = consumer.subscription_data_set.iter();
+    let subscriber = Member {
+        topics: topics.map(MemberTopic::of).collect(),
+        ..member.clone()
+    };
+    let changed = broker.clients.register_consumer(consumer, subscriber);
+    let subscriptions = consumer.subscription_data_set.iter();
+    let registered = broker
+        .registered_filters
+        .heartbeat(group, subscriptions, member.seen_ms);
+    let filter_changes =
+        Vec::from_iter(registered.into_iter().map(|subscription| Change::Filter {
+            group: group.to_owned(),
+            subscription: journal_form(subscription).into(),
+        }));
+    if changed.membership {
+        broker.positions.record_dropped_topics(group);
+    }
+    if changed.duplicate_id {
+        tracing::warn!(
+            group, client = %member.client_id, peer = %member.connection.peer(),
+            "the same client id is alive on another address: both will take the same queues"
+        );
+    }
+    if changed.mixed {
+        tracing::warn!(
+            group, client = %member.client_id,
+            "members of one group subscribe differently: each heartbeat replaces the others' subscription"
+        );
+    }
+    if changed.membership && settings.is_none_or(|s| s.notify_consumer_ids_changed_enable) {
+        broker.notices.add(group);
+    }
+    filter_changes
+}
+
+fn create_retry_topic(broker: &Broker, consumer: &ConsumerData, queues: i32) {
+    let group = consumer.group_name.as_str();
+    let flag = retry_topic_flag(consumer.unit_mode);
+    let retry = name::retry_topic(group);
+    let created = broker
+        .metadata
+        .topic_or_create(&retry, queues, perm::READ | perm::WRITE, flag);
+    if let Err(refusal) = created {
+        // The group can consume, but messages that it sends back are refused with the reason.
+        tracing::warn!(group, topic = retry, "not created: {}", refusal.remark);
+    }
 }
