@@ -276,12 +276,28 @@ impl Filters {
         let Some((message, why)) = failure else {
             return Ok(());
         };
+        let cause = answer.failure.unwrap_or_default();
+        let is_kept = self
+            .apply_error_policy(attached, message, &cause, &why)
+            .await?;
+        verdicts.push(is_kept);
+        Ok(())
+    }
+
+    /// Returns the verdict for a message on which the filter has failed. `cause` is the filter's error, and `why` adds
+    /// the message's position to it.
+    async fn apply_error_policy(
+        &self,
+        attached: &ActiveAttachment,
+        message: &MessageView,
+        cause: &str,
+        why: &str,
+    ) -> Result<bool, Refusal> {
         match attached.on_error {
-            OnError::Pass => verdicts.push(true),
-            OnError::Drop => verdicts.push(false),
+            OnError::Pass => Ok(true),
+            OnError::Drop => Ok(false),
             OnError::DeadLetter => {
                 // The cause comes first, because dead-letter listings show only the start of the reason.
-                let cause = answer.failure.unwrap_or_default();
                 let reason = format!(
                     "{cause}; filter {}, offset {} of {}",
                     attached.attachment.filter(),
@@ -294,20 +310,26 @@ impl Filters {
                         "{why}; it did not become a dead letter: {}",
                         store_error.remark
                     );
-                    push_filter_note(&mut attached.stats.lock().failures, &why, now_ms());
-                    return Err(refusal(&why).into());
+                    push_filter_note(
+                        &mut attached.stats.lock().failures,
+                        &why,
+                        self.clock.now_ms(),
+                    );
+                    return Err(refusal_of(&attached.attachment, &why));
                 }
-                verdicts.push(false);
+                Ok(false)
             }
             OnError::Fail => {
                 let remedy = match attached.attachment.expression() {
                     Some(_) => "Attach it again with --on-error pass, drop or dead-letter",
                     None => "Attach another version, or this one with --on-error",
                 };
-                return Err(refusal(&format!("{why}. {remedy}")).into());
+                Err(refusal_of(
+                    &attached.attachment,
+                    &format!("{why}. {remedy}"),
+                ))
             }
         }
-        Ok(())
     }
 
     /// Evaluates the group's filter on one message, without updating statistics or applying the error policy.

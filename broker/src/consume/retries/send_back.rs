@@ -72,6 +72,13 @@ impl Attempts {
     }
 }
 
+fn forbidden(what: &str) -> Refusal {
+    Refusal::new(
+        response::NO_PERMISSION,
+        format!("the {what} sending message is forbidden"),
+    )
+}
+
 impl Retries {
     pub(crate) fn send_back(&self, request: &SendBack<'_>) -> Result<PendingChange, Refusal> {
         let attempts = request.attempts;
@@ -88,18 +95,12 @@ impl Retries {
             .metadata
             .group_or_create(group)
             .ok_or_else(|| self.metadata.group_missing(group))?;
-        let forbidden = |what: String| {
-            Refusal::new(
-                response::NO_PERMISSION,
-                format!("the {what} sending message is forbidden"),
-            )
-        };
         // A read-only broker refuses a consumer's request, and the consumer then sends its copy to another broker.
         // Replays and the broker's own dead letters have no such fallback, so they are stored anyway.
         if !perm::is_writable(self.config.get().broker.broker_permission)
             && matches!(attempts, Attempts::OneMore)
         {
-            return Err(forbidden(format!(
+            return Err(forbidden(&format!(
                 "broker[{}]",
                 self.identity.store_host.ip()
             )));
@@ -114,6 +115,30 @@ impl Retries {
             );
             return Ok(PendingChange::NONE);
         }
+        let message = self.original_message(request)?;
+        // A required slave is missing, so the request would fail in the end. Clients react to any error by sending the
+        // message to the retry topic themselves. Refuse before storing, to avoid a duplicate.
+        if durability.lacks_slave(&self.log) {
+            return Err(Refusal::unavailable(
+                RefusalKind::TooFewInSync,
+                "No slave is in sync (brokerRole=SYNC_MASTER)",
+            ));
+        }
+        let limit = request
+            .max_reconsume_times
+            .unwrap_or(settings.retry_max_times);
+        let destination =
+            self.choose_destination(request, &message, limit, settings.retry_queue_nums)?;
+        let mut copy = Redelivery {
+            request,
+            message: &message,
+            destination,
+        };
+        let properties = copy.fit_properties_or_reroute(self);
+        Ok(durability.for_change_ending_at(self.store_copy(&copy, &properties)?))
+    }
+
+    fn original_message(&self, request: &SendBack<'_>) -> Result<MessageView, Refusal> {
         let missing = |why: &str| {
             Refusal::error(format!(
                 "look message by offset failed, {}{why}",
@@ -123,32 +148,28 @@ impl Retries {
         let message =
             self.archive_reads
                 .message_at(&self.store, request.offset, request.likely_topic);
-        let message = message
+        message
             .map_err(|error| missing(&format!(": {error}")))?
-            .ok_or_else(|| missing(""))?;
+            .ok_or_else(|| missing(""))
+    }
 
-        let limit = request
-            .max_reconsume_times
-            .unwrap_or(settings.retry_max_times);
+    /// Creates the group's retry topic if it is missing. `limit` is the number of retries.
+    fn choose_destination(
+        &self,
+        request: &SendBack<'_>,
+        message: &MessageView,
+        limit: i32,
+        retry_queues: i32,
+    ) -> Result<Destination, Refusal> {
+        let (group, attempts) = (request.group, request.attempts);
         let is_last_attempt = message.reconsume_times() >= limit || request.delay_level < 0;
-        // A required slave is missing, so the request would fail in the end. Clients react to any error by sending the
-        // message to the retry topic themselves. Refuse before storing, to avoid a duplicate.
-        if durability.lacks_slave(&self.log) {
-            return Err(Refusal::unavailable(
-                RefusalKind::TooFewInSync,
-                "No slave is in sync (brokerRole=SYNC_MASTER)",
-            ));
-        }
         let retry_topic = name::retry_topic(group);
         let flag = retry_topic_flag(request.unit_mode);
-        let topic = self.metadata.topic_or_create(
-            &retry_topic,
-            settings.retry_queue_nums,
-            READ_WRITE,
-            flag,
-        )?;
+        let topic = self
+            .metadata
+            .topic_or_create(&retry_topic, retry_queues, READ_WRITE, flag)?;
         if !perm::is_writable(topic.perm) && !attempts.is_given_up() {
-            return Err(forbidden(format!("topic[{retry_topic}]")));
+            return Err(forbidden(&format!("topic[{retry_topic}]")));
         }
         // The retry topic of a very long group name has a shortened name. Refuse a consumer's retry unless the members
         // subscribe to that name, since they would never get it.
@@ -161,7 +182,7 @@ impl Retries {
                 "the name of group {group} is too long for the retry topic that its members read: use a shorter one"
             )));
         }
-        let destination = if is_last_attempt {
+        Ok(if is_last_attempt {
             Destination::DeadLetter
         } else {
             Destination::Retry {
@@ -172,14 +193,7 @@ impl Retries {
                     level => level,
                 },
             }
-        };
-        let mut copy = Redelivery {
-            request,
-            message: &message,
-            destination,
-        };
-        let properties = copy.fit_properties_or_reroute(self);
-        Ok(durability.for_change_ending_at(self.store_copy(&copy, &properties)?))
+        })
     }
 
     /// Appends the copy, and returns its end offset in the commit log.
