@@ -386,15 +386,31 @@ impl Planner<'_> {
         plan.expects_reply =
             rewritten.expects_reply && !plan.header.topic.starts_with(name::RETRY_PREFIX);
         plan.properties = rewritten.text;
-        // An ordinary or timed message.
-        if !rewritten.is_half && rewritten.delay_level <= 0 {
-            if rewritten.is_timed {
-                self.plan_timed(&mut plan, Properties::from_bytes(text), scratch)?;
-            }
-            return Ok(plan);
+        if rewritten.is_half || rewritten.delay_level > 0 {
+            self.plan_half_or_delayed(
+                &mut plan,
+                text,
+                rewritten.is_half,
+                rewritten.delay_level,
+                scratch,
+            )?;
+        } else if rewritten.is_timed {
+            self.plan_timed(&mut plan, Properties::from_bytes(text), scratch)?;
         }
-        // A half or delayed message. Reserve disk space for moving it out of expiring log files while it waits.
+        Ok(plan)
+    }
+
+    fn plan_half_or_delayed(
+        &self,
+        plan: &mut Plan<'_>,
+        text: &[u8],
+        is_half: bool,
+        delay_level: i32,
+        scratch: &mut Vec<u8>,
+    ) -> Result<(), Refusal> {
+        // Reserve disk space for moving the message out of expiring log files while it waits.
         self.sends.waiting.reserve_for_waiting();
+        let cluster = (property::CLUSTER, self.sends.identity.cluster.as_str());
         let real_topic = plan.topic.clone();
         let real_queue = plan.queue_id.to_string();
         let destination = [
@@ -404,8 +420,8 @@ impl Planner<'_> {
         ];
         // When an old client retries a committed transactional message, the retry still has the half flag, and also a
         // delay level. Treat it as an ordinary delayed message.
-        let is_retry = plan.header.reconsume_times.unwrap_or(0) > 0 && rewritten.delay_level > 0;
-        if rewritten.is_half && !is_retry {
+        let is_retry = plan.header.reconsume_times.unwrap_or(0) > 0 && delay_level > 0;
+        if is_half && !is_retry {
             refuse_timer(Properties::from_bytes(text), self.now_ms, "a transaction")?;
             if self.config.broker.reject_transaction_message {
                 return Err(self.broker_forbidden("transaction message"));
@@ -420,7 +436,7 @@ impl Planner<'_> {
             plan.queue_id = 0;
             plan.sys_flag =
                 message_flag::with_transaction(plan.sys_flag, message_flag::TRANSACTION_NONE);
-            return Ok(plan);
+            return Ok(());
         }
         // A delayed message. The level is ignored if the message is flagged as prepared or rolled back.
         let transaction = message_flag::transaction(plan.sys_flag);
@@ -429,7 +445,7 @@ impl Planner<'_> {
             message_flag::TRANSACTION_NONE | message_flag::TRANSACTION_COMMIT
         );
         if let Some(delay_queue) =
-            delay_target(&self.sends.delay_levels, rewritten.delay_level).filter(|_| may_delay)
+            delay_target(&self.sends.delay_levels, delay_level).filter(|_| may_delay)
         {
             let level_text = delay_queue.level.to_string();
             let [cluster, topic, queue] = destination;
@@ -448,7 +464,7 @@ impl Planner<'_> {
             plan.topic = Cow::Borrowed(delay_queue.topic);
             plan.queue_id = delay_queue.queue_id;
         }
-        Ok(plan)
+        Ok(())
     }
 
     fn plan_timed(

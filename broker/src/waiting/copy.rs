@@ -71,25 +71,7 @@ impl Waiting {
             delivery_properties.push(property::TIMER_DEQUEUE_MS, &now_ms.to_string());
         }
         // Read the records before locking the journal.
-        let mut pending = Vec::with_capacity(timers.len());
-        let mut dropped = Vec::new();
-        for (timer, message) in timers.iter().zip(queue.messages(timers)?) {
-            let Some(message) = message else {
-                dropped.push(timer);
-                continue;
-            };
-            self.metadata.recreate_topic_lost_in_failover(
-                &message.record,
-                &message.topic,
-                message.queue_id,
-            );
-            pending.push(PendingCopy {
-                timer,
-                moved_properties: (target == CopyTarget::EndOfLog)
-                    .then(|| properties_for_move(level, timer, &message.record)),
-                message,
-            });
-        }
+        let (mut pending, mut dropped) = self.read_for_copying(queue, timers, level, target)?;
         let mut writer = self.log.journal.writer()?;
         // Since the messages were read, they may have been recalled, lost their topic, or been delivered by another
         // master.
@@ -158,6 +140,36 @@ impl Waiting {
                 .stored_by_broker_as(MessageType::Delay, &copies, &outcomes);
         }
         failure.map_or(Ok(()), Err)
+    }
+
+    /// Returns the messages to copy, and the timers whose record is lost or whose topic was deleted.
+    fn read_for_copying<'t>(
+        &self,
+        queue: &WaitQueue<'_>,
+        timers: &'t [Timer],
+        level: Option<i32>,
+        target: CopyTarget,
+    ) -> Result<(Vec<PendingCopy<'t>>, Vec<&'t Timer>), Refusal> {
+        let mut pending = Vec::with_capacity(timers.len());
+        let mut dropped = Vec::new();
+        for (timer, message) in timers.iter().zip(queue.messages(timers)?) {
+            let Some(message) = message else {
+                dropped.push(timer);
+                continue;
+            };
+            self.metadata.recreate_topic_lost_in_failover(
+                &message.record,
+                &message.topic,
+                message.queue_id,
+            );
+            pending.push(PendingCopy {
+                timer,
+                moved_properties: (target == CopyTarget::EndOfLog)
+                    .then(|| properties_for_move(level, timer, &message.record)),
+                message,
+            });
+        }
+        Ok((pending, dropped))
     }
 
     /// Builds the copy for the real topic. The `added` properties are omitted if they do not fit.
