@@ -30,6 +30,19 @@ pub(crate) struct Sent {
     pub(crate) trace_error: Option<Error>,
 }
 
+pub(crate) fn chosen_queue(
+    topic: &str,
+    broker: Option<&str>,
+    queue_id: Option<i32>,
+) -> Result<Option<MessageQueue>, Failure> {
+    if queue_id.is_some() && broker.is_none() {
+        return Err(Failure::Usage(
+            "Broker name must be set if the queue is chosen!".to_owned(),
+        ));
+    }
+    Ok(broker.map(|broker| MessageQueue::new(topic, broker, queue_id.unwrap_or(0))))
+}
+
 /// Adds keys that are separated by blanks, and a tag unless it is empty.
 pub(crate) fn with_keys_and_tag(message: Message, keys: &str, tag: &str) -> Message {
     let message = keys.split_whitespace().fold(message, Message::key);

@@ -16,11 +16,10 @@ use serde_json::json;
 
 use super::send_input::{Delay, Envelope, Framing, Input, MAX_CHUNK_MESSAGES, Messages, Source};
 use super::send_pipeline::TopicSender;
-use crate::commands::rocketmq::send_message::chosen_queue;
 use crate::connection::context::Context;
 use crate::dialect;
 use crate::failure::Failure;
-use crate::operations::sending::PRODUCER_GROUP;
+use crate::operations::sending::{PRODUCER_GROUP, chosen_queue};
 use crate::options::values::{FreeText, integer, refuse_without, variant, within};
 use crate::output::report::{Report, warn};
 use crate::output::{terminal, text};

@@ -3,12 +3,10 @@
 use clap::ArgAction::Set;
 use clap::Args;
 use minimq_client::{SendReceipt, SendStatus};
-use minimq_protocol::body::MessageQueue;
 use serde_json::{Value, json};
 
 use crate::connection::context::Context;
-use crate::failure::Failure;
-use crate::operations::sending::{Sent, TextMessage};
+use crate::operations::sending::{Sent, TextMessage, chosen_queue};
 use crate::options::values::{FreeText, OrEmpty, integer};
 use crate::output::columns::plain_cell;
 use crate::output::report::Report;
@@ -63,19 +61,6 @@ pub(crate) fn receipt_json(receipt: &SendReceipt) -> Value {
         "broker": receipt.queue.broker_name, "queueId": receipt.queue.queue_id, "status": status_name(receipt.status),
         "id": receipt.id, "offsetId": receipt.offset_id, "queueOffset": receipt.queue_offset,
     })
-}
-
-pub(crate) fn chosen_queue(
-    topic: &str,
-    broker: Option<&str>,
-    queue_id: Option<i32>,
-) -> Result<Option<MessageQueue>, Failure> {
-    if queue_id.is_some() && broker.is_none() {
-        return Err(Failure::Usage(
-            "Broker name must be set if the queue is chosen!".to_owned(),
-        ));
-    }
-    Ok(broker.map(|broker| MessageQueue::new(topic, broker, queue_id.unwrap_or(0))))
 }
 
 async fn send(cx: &Context, args: &SendMessageArgs) -> Outcome {
