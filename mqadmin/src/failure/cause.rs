@@ -32,7 +32,8 @@ pub(crate) enum Cause {
     Missing(Item),
     /// A broker cannot read its archive.
     ArchiveUnreadable,
-    /// The site is fenced. The remark names the remedy.
+    /// The site is fenced. The remark names the remedy. `RefusalKind::Fenced` does not cover all such errors: a send
+    /// that the fence stops only at the store's gate is refused as `NotMaster`.
     Fenced,
 }
 
