@@ -120,6 +120,47 @@ fn pop_queues_table(group: &str, all: &[ReceivedQueue], fields: &Fields) -> Mark
     html! { @if !all.is_empty() { h2 #received { "Queues from which the group receives single messages" } (table) (page_links) } }
 }
 
+/// The queues that the group pulls, the largest lag first.
+fn pulled_queues_table(
+    group: &str,
+    progress: &ConsumeStats,
+    received: &[ReceivedQueue],
+    queue_owners: &BTreeMap<MessageQueue, String>,
+    fields: &Fields,
+) -> Markup {
+    let mut queues: Vec<(&MessageQueue, &OffsetWrapper)> = progress.offset_table.iter().collect();
+    queues.sort_by_key(|(_, offsets)| Reverse(queue_lag(offsets)));
+    // Omit the queues that `pop_queues_table` shows.
+    queues.retain(|(queue, _)| received.iter().all(|row| row.queue != **queue));
+    let (queues, queue_page_links) = paginate_list("queues", &queues, fields);
+    let queues_table = Table::of(queues)
+        .text("Topic", |(queue, _)| topic_link(&queue.topic))
+        .text("Queue", |(queue, _)| queue_name(queue))
+        .number("Next offset", |(_, offsets)| offsets.consumer_offset)
+        .number("Lag", |(_, offsets)| queue_lag(offsets))
+        .nowrap("Consumed up to", |(_, offsets)| {
+            time(offsets.last_timestamp)
+        })
+        .text("Member", |(queue, _)| {
+            queue_owners.get(*queue).map_or("", String::as_str)
+        })
+        .actions_if(is_managing(fields), |(queue, offsets)| {
+            one_queue::links(
+                group,
+                queue,
+                offsets.consumer_offset,
+                queue_lag(offsets) > 0,
+            )
+        });
+    html! {
+        @if !queues.is_empty() {
+            h2 #queues { "Queues" }
+            (queues_table)
+            (queue_page_links)
+        }
+    }
+}
+
 fn topics_table(group: &str, lags: &[(String, Lag)], fields: &Fields) -> impl Render {
     let table = Table::of(lags).text("Topic", |(topic, _)| topic_link(topic));
     super::lag::add_columns(table, |(_, lag)| lag).actions_if(is_managing(fields), |(topic, _)| {
@@ -249,33 +290,9 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
         Err(failure) => (0, vec![failure.describe()]),
     };
 
-    let mut queues: Vec<(&MessageQueue, &OffsetWrapper)> = progress.offset_table.iter().collect();
-    queues.sort_by_key(|(_, offsets)| Reverse(queue_lag(offsets)));
     let mut topics = Vec::from_iter(lag.topics.clone());
     topics.sort_by_key(|(_, lag)| Reverse(lag.messages));
     let (topics, topic_page_links) = paginate_list("topics", &topics, fields);
-    // Omit the queues that `pop_queues_table` shows.
-    queues.retain(|(queue, _)| received.iter().all(|row| row.queue != **queue));
-    let (queues, queue_page_links) = paginate_list("queues", &queues, fields);
-    let queues_table = Table::of(queues)
-        .text("Topic", |(queue, _)| topic_link(&queue.topic))
-        .text("Queue", |(queue, _)| queue_name(queue))
-        .number("Next offset", |(_, offsets)| offsets.consumer_offset)
-        .number("Lag", |(_, offsets)| queue_lag(offsets))
-        .nowrap("Consumed up to", |(_, offsets)| {
-            time(offsets.last_timestamp)
-        })
-        .text("Member", |(queue, _)| {
-            queue_owners.get(*queue).map_or("", String::as_str)
-        })
-        .actions_if(is_managing(fields), |(queue, offsets)| {
-            one_queue::links(
-                group,
-                queue,
-                offsets.consumer_offset,
-                queue_lag(offsets) > 0,
-            )
-        });
     let samples = site.samples.borrow();
     let empty_series = Series::new();
     let plot_lines = [(
@@ -304,11 +321,7 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
         (filters::group_section(attached_filters.as_deref().unwrap_or_default()))
         (members_table(&members, fields))
         (pop_queues_table(group, &received, fields))
-        @if !queues.is_empty() {
-            h2 #queues { "Queues" }
-            (queues_table)
-            (queue_page_links)
-        }
+        (pulled_queues_table(group, &progress, &received, &queue_owners, fields))
     };
     Ok(Page::new("/groups", format!("Group {group}"), body)
         .notices(broker_errors)

@@ -410,6 +410,16 @@ async fn test(cx: &Context, args: &FilterTestArgs) -> Outcome {
             ));
         }
     }
+    Ok(results_report(tested, comparison, kept_json, lines))
+}
+
+/// `kept_json` and `lines` have the kept messages that `--print` asks for.
+fn results_report(
+    mut tested: FilterRun,
+    comparison: Option<Comparison>,
+    kept_json: Vec<serde_json::Value>,
+    mut lines: Vec<String>,
+) -> Report {
     lines.extend(tested.log_lines());
     if let Some(comparison) = &comparison {
         lines.extend(comparison.other.log_lines());
@@ -441,5 +451,5 @@ async fn test(cx: &Context, args: &FilterTestArgs) -> Outcome {
             text::count(tested.failed, "message")
         ));
     }
-    Ok(report)
+    report
 }

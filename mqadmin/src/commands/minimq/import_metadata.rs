@@ -7,6 +7,7 @@ use std::slice;
 use std::sync::Arc;
 
 use clap::Args;
+use minimq_client::Error;
 use minimq_protocol::body::{FullGroup, FullGroupTable, FullTopic, FullTopicTable};
 use minimq_protocol::internal::catalog::setting::Kind;
 use minimq_protocol::name;
@@ -165,6 +166,72 @@ async fn import_topic_via_catalog(
         .await?)
 }
 
+fn share_queues(topics: &mut [FullTopic], groups: &mut [FullGroup], set_count: usize) {
+    // A priority topic has one queue per priority at every set, so its counts are not divided.
+    for topic in topics
+        .iter_mut()
+        .filter(|topic| !has_priorities(topic))
+        .map(|topic| Arc::make_mut(&mut topic.base))
+    {
+        divide_queues(&mut topic.read_queue_nums, set_count);
+        divide_queues(&mut topic.write_queue_nums, set_count);
+    }
+    for group in groups {
+        divide_queues(
+            &mut Arc::make_mut(&mut group.base).retry_queue_nums,
+            set_count,
+        );
+    }
+}
+
+/// Sends all topics and then all groups to one master. A refused entry does not stop the others, and gets a line in the
+/// result.
+async fn import_at(
+    cx: &Context,
+    addr: &str,
+    catalog: Option<&CatalogView>,
+    active_sets: &[&str],
+    topics: &[FullTopic],
+    groups: &[FullGroup],
+) -> Result<Vec<String>, Error> {
+    let existing_topics = &cx.admin.full_topics(addr).await?.topic_config_table;
+    let topic_results = cx
+        .map_concurrently(topics, async |topic| match catalog {
+            Some(catalog) => import_topic_via_catalog(cx, catalog, active_sets, topic).await,
+            None => {
+                import_topic_at_master(cx, addr, topic, existing_topics.get(&topic.topic_name))
+                    .await
+            }
+        })
+        .await;
+    let existing_groups = cx
+        .admin
+        .full_groups(addr)
+        .await
+        .unwrap_or_default()
+        .subscription_group_table;
+    let set_group = async |group: &FullGroup| {
+        cx.admin.create_full_group(addr, group).await?;
+        warn_of_group_risks(cx, existing_groups.get(&group.group_name), group);
+        Ok(())
+    };
+    let group_results = cx.map_concurrently(groups, &set_group).await;
+    let names = topics
+        .iter()
+        .map(|topic| ("topic", &topic.topic_name))
+        .chain(groups.iter().map(|group| ("group", &group.group_name)));
+    let failures = names
+        .zip(topic_results.into_iter().chain(group_results))
+        .filter_map(|((kind, name), result)| {
+            Some(format!(
+                "{kind} {}: {}",
+                name.escape_debug(),
+                result.err()?.describe_at(addr)
+            ))
+        });
+    Ok(Vec::from_iter(failures))
+}
+
 async fn import(cx: &Context, args: &ImportMetadataArgs) -> Outcome {
     let Metadata {
         mut topics,
@@ -184,69 +251,14 @@ async fn import(cx: &Context, args: &ImportMetadataArgs) -> Outcome {
         // Count unreachable sets too: they get their share when the command is repeated.
         None => (&masters[..], masters.len() + cx.reach.unreached_count()),
     };
-    // A priority topic has one queue per priority at every set, so its counts are not divided.
-    for topic in topics
-        .iter_mut()
-        .filter(|topic| !has_priorities(topic))
-        .map(|topic| Arc::make_mut(&mut topic.base))
-    {
-        divide_queues(&mut topic.read_queue_nums, set_count);
-        divide_queues(&mut topic.write_queue_nums, set_count);
-    }
+    share_queues(&mut topics, &mut groups, set_count);
     for group in &mut groups {
-        divide_queues(
-            &mut Arc::make_mut(&mut group.base).retry_queue_nums,
-            set_count,
-        );
         group.extras.attributes = prefixed_changes(None, group.extras.attributes.take());
     }
     let (topics, groups) = (&topics, &groups);
-    // A refused entry does not stop the others.
     let (answers, mut error_lines) = cx
-        .fan_out(recipients, |addr| async move {
-            let existing_topics = &cx.admin.full_topics(addr).await?.topic_config_table;
-            let topic_results = cx
-                .map_concurrently(topics, async |topic| match catalog {
-                    Some(catalog) => {
-                        import_topic_via_catalog(cx, catalog, active_sets, topic).await
-                    }
-                    None => {
-                        import_topic_at_master(
-                            cx,
-                            addr,
-                            topic,
-                            existing_topics.get(&topic.topic_name),
-                        )
-                        .await
-                    }
-                })
-                .await;
-            let existing_groups = cx
-                .admin
-                .full_groups(addr)
-                .await
-                .unwrap_or_default()
-                .subscription_group_table;
-            let set_group = async |group: &FullGroup| {
-                cx.admin.create_full_group(addr, group).await?;
-                warn_of_group_risks(cx, existing_groups.get(&group.group_name), group);
-                Ok(())
-            };
-            let group_results = cx.map_concurrently(groups, &set_group).await;
-            let names = topics
-                .iter()
-                .map(|topic| ("topic", &topic.topic_name))
-                .chain(groups.iter().map(|group| ("group", &group.group_name)));
-            let failures = names
-                .zip(topic_results.into_iter().chain(group_results))
-                .filter_map(|((kind, name), result)| {
-                    Some(format!(
-                        "{kind} {}: {}",
-                        name.escape_debug(),
-                        result.err()?.describe_at(addr)
-                    ))
-                });
-            Ok(Vec::from_iter(failures))
+        .fan_out(recipients, |addr| {
+            import_at(cx, addr, catalog.as_ref(), active_sets, topics, groups)
         })
         .await?;
     let (brokers, failures): (Vec<_>, Vec<_>) = answers.into_iter().unzip();

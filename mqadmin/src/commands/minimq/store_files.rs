@@ -10,7 +10,7 @@ use minimq_journal::JournalCheck;
 use minimq_protocol::message::RecordRef;
 use minimq_protocol::name::JOURNAL_TOPIC;
 use minimq_store::internal::{obstacles_to_start, verify_and_show};
-use minimq_store::verify::{ReaderOptions, StoreReader};
+use minimq_store::verify::{ReaderOptions, StoreReader, VerifyReport};
 use minimq_store::{RecoveryProgress, StoreError};
 use serde_json::{Value, json};
 
@@ -177,29 +177,7 @@ fn verify(store: &Store) -> Outcome {
         "journal": { "records": journal.records(), "gaps": journal_findings.len() },
         "findings": findings, "findingsTotal": report.findings.total + other_findings.len() as u64,
     });
-    let length = u64::try_from(end - report.log_min.get()).unwrap_or(0);
-    let matching = |count| text::count_as(count, "entry that matches", "entries that match");
-    let mut out = Report::new(json)
-        .line(format!(
-            "log:    {} in {} from {} to {end}; the last stop was {}",
-            text::count(report.log.records, "record"),
-            text::size(length),
-            report.log_min.get(),
-            if report.clean { "clean" } else { "not clean" }
-        ))
-        .line(format!(
-            "queues: {} with {}, {} to be made again at the next start, {} left over",
-            report.queues.queues,
-            matching(report.queues.matched),
-            report.queues.behind,
-            report.queues.superseded
-        ))
-        .line(format!(
-            "index:  {} with {}, {} to be made again at the next start",
-            text::count(report.index.files, "file"),
-            matching(report.index.matched),
-            report.index.behind
-        ));
+    let mut out = with_summary(Report::new(json), &report);
     if is_intact {
         return Ok(out.coloured_line(Colour::Green, "the store is sound"));
     }
@@ -235,6 +213,33 @@ fn verify(store: &Store) -> Outcome {
         );
     }
     Ok(out.with_failure(text::count(corruption_total, "finding")))
+}
+
+/// Adds a line each on the log, the queues and the index.
+fn with_summary(out: Report, report: &VerifyReport) -> Report {
+    let end = report.log.end.get();
+    let length = u64::try_from(end - report.log_min.get()).unwrap_or(0);
+    let matching = |count| text::count_as(count, "entry that matches", "entries that match");
+    out.line(format!(
+        "log:    {} in {} from {} to {end}; the last stop was {}",
+        text::count(report.log.records, "record"),
+        text::size(length),
+        report.log_min.get(),
+        if report.clean { "clean" } else { "not clean" }
+    ))
+    .line(format!(
+        "queues: {} with {}, {} to be made again at the next start, {} left over",
+        report.queues.queues,
+        matching(report.queues.matched),
+        report.queues.behind,
+        report.queues.superseded
+    ))
+    .line(format!(
+        "index:  {} with {}, {} to be made again at the next start",
+        text::count(report.index.files, "file"),
+        matching(report.index.matched),
+        report.index.behind
+    ))
 }
 
 fn record_json(record: &RecordRef<'_>) -> Value {

@@ -93,6 +93,30 @@ async fn pull(
     }
 }
 
+fn check_queue_count(topic: &str, count: usize) -> Result<(), Failure> {
+    if count == 0 {
+        return Err(Failure::NotFound(format!(
+            "topic {topic} has no queue to read"
+        )));
+    }
+    if count > MAX_QUEUES {
+        return Err(Failure::Usage(format!(
+            "topic {topic} has {count} queues, {MAX_QUEUES} can be followed"
+        )));
+    }
+    Ok(())
+}
+
+fn message_report(message: &Delivery) -> Report {
+    let line = message_line(message, true);
+    let report = Report::new(message_json(message));
+    if message.attempts() > 0 {
+        report.coloured_line(Colour::Yellow, line)
+    } else {
+        report.line(line)
+    }
+}
+
 async fn tail(cx: &Context, args: &TailArgs) -> Outcome {
     let topic = &args.topic;
     let max_messages = args.max;
@@ -108,17 +132,7 @@ async fn tail(cx: &Context, args: &TailArgs) -> Outcome {
         None => None,
     };
     let route = cx.admin.topic_route(topic).await?;
-    if route.readable.is_empty() {
-        return Err(Failure::NotFound(format!(
-            "topic {topic} has no queue to read"
-        )));
-    }
-    if route.readable.len() > MAX_QUEUES {
-        return Err(Failure::Usage(format!(
-            "topic {topic} has {} queues, {MAX_QUEUES} can be followed",
-            route.readable.len()
-        )));
-    }
+    check_queue_count(topic, route.readable.len())?;
     let ends = cx
         .map_concurrently(&route.readable, |queue| cx.admin.max_offset(queue))
         .await;
@@ -161,14 +175,7 @@ async fn tail(cx: &Context, args: &TailArgs) -> Outcome {
                     }
                 }
             }
-            let line = message_line(&message, true);
-            let mut report = Report::new(message_json(&message));
-            report = if message.attempts() > 0 {
-                report.coloured_line(Colour::Yellow, line)
-            } else {
-                report.line(line)
-            };
-            cx.show(&report)?;
+            cx.show(&message_report(&message))?;
             printed += 1;
             if max_messages.is_some_and(|max_messages| printed >= max_messages) {
                 return Ok(Report::already_printed());

@@ -126,35 +126,7 @@ pub(crate) async fn progress(cx: &Context, args: &ConsumerProgressArgs) -> Outco
             client: owners.get(queue).map(String::as_str),
         })
         .collect();
-    let mut columns: Vec<Column<QueueProgress<'_>>> = vec![
-        ("#Topic", "topic", |row| plain_cell(&*row.queue.topic)),
-        ("#Broker Name", "broker", |row| {
-            plain_cell(&*row.queue.broker_name)
-        }),
-        ("#QID", "queueId", |row| plain_cell(row.queue.queue_id)),
-        ("#Broker Offset", "brokerOffset", |row| {
-            plain_cell(row.offsets.broker_offset)
-        }),
-        ("#Consumer Offset", "consumerOffset", |row| {
-            plain_cell(row.offset)
-        }),
-        ("", "client", |row| plain_cell(row.client)),
-        ("#Diff", "diff", |row| plain_cell(row.lag)),
-        ("#LastTime", "lastTime", |row| {
-            let last = row.offsets.last_timestamp;
-            formatted_cell(last, text::time_or_na(last))
-        }),
-    ];
-    if shows_clients {
-        // The part of the client id before the @ is the address.
-        let ip: Column<QueueProgress<'_>> = ("#Client IP", "", |row| {
-            plain_cell(
-                row.client
-                    .map_or("N/A", |id| id.split('@').next().unwrap_or(id)),
-            )
-        });
-        columns.insert(5, ip);
-    }
+    let columns = queue_columns(shows_clients);
     let total: i64 = queues.iter().map(|row| row.lag).sum();
     let tps = stats.consume_tps;
     let mut json = json!({ "group": group, "queues": json_rows(&queues, &columns), "diffTotal": total, "consumeTps": tps });
@@ -187,6 +159,39 @@ struct QueueProgress<'a> {
     offset: i64,
     lag: i64,
     client: Option<&'a str>,
+}
+
+fn queue_columns<'a>(shows_clients: bool) -> Vec<Column<QueueProgress<'a>>> {
+    let mut columns: Vec<Column<QueueProgress<'a>>> = vec![
+        ("#Topic", "topic", |row| plain_cell(&*row.queue.topic)),
+        ("#Broker Name", "broker", |row| {
+            plain_cell(&*row.queue.broker_name)
+        }),
+        ("#QID", "queueId", |row| plain_cell(row.queue.queue_id)),
+        ("#Broker Offset", "brokerOffset", |row| {
+            plain_cell(row.offsets.broker_offset)
+        }),
+        ("#Consumer Offset", "consumerOffset", |row| {
+            plain_cell(row.offset)
+        }),
+        ("", "client", |row| plain_cell(row.client)),
+        ("#Diff", "diff", |row| plain_cell(row.lag)),
+        ("#LastTime", "lastTime", |row| {
+            let last = row.offsets.last_timestamp;
+            formatted_cell(last, text::time_or_na(last))
+        }),
+    ];
+    if shows_clients {
+        // The part of the client id before the @ is the address.
+        let ip: Column<QueueProgress<'a>> = ("#Client IP", "", |row| {
+            plain_cell(
+                row.client
+                    .map_or("N/A", |id| id.split('@').next().unwrap_or(id)),
+            )
+        });
+        columns.insert(5, ip);
+    }
+    columns
 }
 
 async fn progress_of_all(cx: &Context, args: &ConsumerProgressArgs) -> Outcome {

@@ -3,7 +3,7 @@
 use super::{Finding, Master, Severity, finding};
 use crate::connection::context::Context;
 use crate::queries::answers::is_unsupported_request;
-use crate::queries::filter_deploy::{attachments, parameters_text, versions};
+use crate::queries::filter_deploy::{Attachment, attachments, parameters_text, versions};
 
 const FINDING_KIND: &str = "filters differ";
 
@@ -28,79 +28,11 @@ pub(super) async fn examine(cx: &Context, masters: &[Master<'_>], findings: &mut
         .filter(|(name, error)| is_examined(name) && is_unsupported_request(error));
     let answered = filters.brokers.iter().map(|broker| &*broker.broker_name);
     let compared_masters = Vec::from_iter(answered.chain(unsupported.map(|(name, _)| &**name)));
-    let masters_except = |excluded: &[&str]| {
-        Vec::from_iter(
-            compared_masters
-                .iter()
-                .copied()
-                .filter(|name| !excluded.contains(name)),
-        )
-        .join(", ")
-    };
-    // `variants` has one entry for each distinct attachment of a group and topic, with the masters that have it.
     for variants in attachments(&filters).chunk_by(|a, b| {
         let [a, b] = [a, b].map(|entry| &entry.totals.attachment);
         (&a.group, &a.topic) == (&b.group, &b.topic)
     }) {
-        let holders = Vec::from_iter(
-            variants
-                .iter()
-                .flat_map(|entry| &entry.brokers)
-                .map(String::as_str),
-        );
-        let mut descriptions = Vec::from_iter(variants.iter().map(|entry| {
-            let attachment = &entry.totals.attachment;
-            let settings = format!(
-                "{} on-error={} {:.12}",
-                parameters_text(attachment),
-                attachment.on_error,
-                attachment.hash
-            );
-            format!(
-                "{} ({}) at {}",
-                attachment.filter(),
-                settings.trim_start(),
-                entry.brokers.join(", ")
-            )
-        }));
-        descriptions.extend(
-            (holders.len() < compared_masters.len())
-                .then(|| format!("none at {}", masters_except(&holders))),
-        );
-        if descriptions.len() > 1 {
-            let attachment = &variants[0].totals.attachment;
-            let what = format!(
-                "group {} for {}: {}",
-                attachment.group,
-                attachment.topic,
-                descriptions.join("; ")
-            );
-            let topic_brokers = cx
-                .admin
-                .brokers_of(&attachment.topic)
-                .await
-                .unwrap_or_default();
-            // It is an error if it affects messages now: the variants differ, or a broker of the topic lacks the
-            // attachment.
-            let (severity, why) = match variants.len() > 1
-                || topic_brokers
-                    .iter()
-                    .any(|(name, _)| !holders.contains(&&**name))
-            {
-                true => (
-                    Severity::Error,
-                    "which messages the group gets depends on the broker",
-                ),
-                false => (
-                    Severity::Warning,
-                    "if such a broker gets the topic, the group gets its messages unfiltered",
-                ),
-            };
-            let remedy = "repeat your `filter attach` or `filter detach`. Only brokers of this release keep deployed filters";
-            findings.push(
-                finding(severity, FINDING_KIND, what, why, remedy).with_group(&attachment.group),
-            );
-        }
+        findings.extend(compare_attachments(cx, variants, &compared_masters).await);
     }
     for entry in versions(&filters)
         .iter()
@@ -110,9 +42,83 @@ pub(super) async fn examine(cx: &Context, masters: &[Master<'_>], findings: &mut
         findings.push(finding(
             Severity::Warning,
             FINDING_KIND,
-            format!("{}@{} ({:.12}) is at {holders}, but not at {}", version.name, version.version, version.hash, masters_except(&entry.brokers)),
+            format!("{}@{} ({:.12}) is at {holders}, but not at {}", version.name, version.version, version.hash, masters_except(&compared_masters, &entry.brokers)),
             "a command has missed a broker, or the broker is new",
             "`filter attach` copies the version that it attaches; `filter delete` removes one that is not needed, or whose number stands for two modules",
         ));
     }
+}
+
+/// `variants` has one entry for each distinct attachment of a group and topic, with the masters that have it.
+async fn compare_attachments(
+    cx: &Context,
+    variants: &[Attachment],
+    compared_masters: &[&str],
+) -> Option<Finding> {
+    let holders = Vec::from_iter(
+        variants
+            .iter()
+            .flat_map(|entry| &entry.brokers)
+            .map(String::as_str),
+    );
+    let mut descriptions = Vec::from_iter(variants.iter().map(|entry| {
+        let attachment = &entry.totals.attachment;
+        let settings = format!(
+            "{} on-error={} {:.12}",
+            parameters_text(attachment),
+            attachment.on_error,
+            attachment.hash
+        );
+        format!(
+            "{} ({}) at {}",
+            attachment.filter(),
+            settings.trim_start(),
+            entry.brokers.join(", ")
+        )
+    }));
+    descriptions.extend(
+        (holders.len() < compared_masters.len())
+            .then(|| format!("none at {}", masters_except(compared_masters, &holders))),
+    );
+    if descriptions.len() <= 1 {
+        return None;
+    }
+    let attachment = &variants[0].totals.attachment;
+    let what = format!(
+        "group {} for {}: {}",
+        attachment.group,
+        attachment.topic,
+        descriptions.join("; ")
+    );
+    let topic_brokers = cx
+        .admin
+        .brokers_of(&attachment.topic)
+        .await
+        .unwrap_or_default();
+    // It is an error if it affects messages now: the variants differ, or a broker of the topic lacks the
+    // attachment.
+    let (severity, why) = match variants.len() > 1
+        || topic_brokers
+            .iter()
+            .any(|(name, _)| !holders.contains(&&**name))
+    {
+        true => (
+            Severity::Error,
+            "which messages the group gets depends on the broker",
+        ),
+        false => (
+            Severity::Warning,
+            "if such a broker gets the topic, the group gets its messages unfiltered",
+        ),
+    };
+    let remedy = "repeat your `filter attach` or `filter detach`. Only brokers of this release keep deployed filters";
+    Some(finding(severity, FINDING_KIND, what, why, remedy).with_group(&attachment.group))
+}
+
+fn masters_except(masters: &[&str], excluded: &[&str]) -> String {
+    let others = masters
+        .iter()
+        .copied()
+        .filter(|name| !excluded.contains(name));
+    Vec::from_iter(others).join(", ")
 }

@@ -105,6 +105,34 @@ impl Copier<'_> {
         Ok(None)
     }
 
+    /// The previous manifest, or an empty one. Fails unless the backup belongs to this log and has all its files.
+    async fn manifest_to_continue(&self, previous: Option<&Manifest>) -> Result<Manifest, Failure> {
+        let manifest = previous.cloned().unwrap_or_else(|| self.empty_manifest());
+        if let Some(why) = self.find_mismatch(&manifest).await? {
+            return Err(Failure::Refused(format!(
+                "this backup cannot be continued: {why}. It is unchanged; begin a new one in another place"
+            )));
+        }
+        self.check_files(&manifest, &self.listing)?;
+        Ok(manifest)
+    }
+
+    /// Starts with what an interrupted run has stored.
+    async fn resumed_progress(&self, manifest: &Manifest) -> Result<Progress, Failure> {
+        let saved_progress = Manifest::read_progress(self.storage).await?;
+        let mut progress = Progress {
+            list: self.empty_manifest(),
+            is_saved: saved_progress.is_some(),
+            corrupt_ranges: Vec::new(),
+        };
+        if let Some(saved_progress) = saved_progress {
+            progress
+                .list
+                .add(&self.resumable_parts(manifest, saved_progress).await?);
+        }
+        Ok(progress)
+    }
+
     /// The parts in an interrupted run's progress file that are still stored and fill gaps of the manifest.
     async fn resumable_parts(
         &self,
@@ -374,15 +402,9 @@ pub(super) async fn backup(cx: &Context, args: &BackupArgs) -> Outcome {
         storage: &storage,
         listing: storage.list_lengths("log").await?,
     };
-    let mut manifest = previous_manifest
-        .clone()
-        .unwrap_or_else(|| copier.empty_manifest());
-    if let Some(why) = copier.find_mismatch(&manifest).await? {
-        return Err(Failure::Refused(format!(
-            "this backup cannot be continued: {why}. It is unchanged; begin a new one in another place"
-        )));
-    }
-    copier.check_files(&manifest, &copier.listing)?;
+    let mut manifest = copier
+        .manifest_to_continue(previous_manifest.as_ref())
+        .await?;
     let log_info = &copier.log_info;
     // How many bytes of its log the broker has deleted since the last run, before any run could copy them.
     let missed_bytes = manifest
@@ -390,17 +412,7 @@ pub(super) async fn backup(cx: &Context, args: &BackupArgs) -> Outcome {
         .last()
         .map_or(0, |last| (log_info.first - last.log_end).max(0));
 
-    let saved_progress = Manifest::read_progress(&storage).await?;
-    let mut progress = Progress {
-        list: copier.empty_manifest(),
-        is_saved: saved_progress.is_some(),
-        corrupt_ranges: Vec::new(),
-    };
-    if let Some(saved_progress) = saved_progress {
-        progress
-            .list
-            .add(&copier.resumable_parts(&manifest, saved_progress).await?);
-    }
+    let mut progress = copier.resumed_progress(&manifest).await?;
     let mut stored = manifest.clone();
     stored.add(&progress.list.parts);
     let missing = copier.missing_ranges(&stored);
@@ -432,30 +444,49 @@ pub(super) async fn backup(cx: &Context, args: &BackupArgs) -> Outcome {
         notify_error = copier.notify_broker().await.err();
         copied
     };
-    let (broker, size) = (log_info.broker_name, text::size(copied as u64));
-    let json = json!({ "broker": broker, "time": log_info.time, "from": log_info.first, "end": log_info.end, "copied": copied, "missed": missed_bytes, "users": users.is_some(), "damaged": corruption_json(&progress.corrupt_ranges) });
-    let report = Report::new(json)
-        .with_warnings(corruption_warning(&progress.corrupt_ranges))
+    let report = run_report(
+        cx,
+        &copier,
+        copied,
+        missed_bytes,
+        users.is_some(),
+        &progress.corrupt_ranges,
+    );
+    Ok(report
         .with_warnings(
             unconfirmed.map(|why| format!("{why}: later runs may have to begin a new backup")),
         )
-        .with_warnings(notify_error);
+        .with_warnings(notify_error))
+}
+
+fn run_report(
+    cx: &Context,
+    copier: &Copier<'_>,
+    copied: i64,
+    missed_bytes: i64,
+    has_users: bool,
+    corrupt_ranges: &[Range<i64>],
+) -> Report {
+    let (log_info, storage) = (&copier.log_info, copier.storage);
+    let (broker, size) = (log_info.broker_name, text::size(copied as u64));
+    let json = json!({ "broker": broker, "time": log_info.time, "from": log_info.first, "end": log_info.end, "copied": copied, "missed": missed_bytes, "users": has_users, "damaged": corruption_json(corrupt_ranges) });
+    let report = Report::new(json).with_warnings(corruption_warning(corrupt_ranges));
     let report = report.line(if cx.dry_run {
         format!("{size} of {broker} would be copied to {storage}")
     } else {
         let time = text::time(log_info.time);
         format!("{storage} has {broker} as it was at {time}; {size} were new")
     });
-    let report = report.line(if users.is_some() {
+    let report = report.line(if has_users {
         "The users and their policies are included, encrypted. A restore needs the same passphrase"
     } else {
         "This run leaves out users and their policies. If the broker has any, add --users"
     });
     if missed_bytes == 0 {
-        return Ok(report);
+        return report;
     }
-    Ok(report.line(format!(
+    report.line(format!(
         "The broker has deleted {} of its log that no run had copied. Run the backup more often than fileReservedTime",
         text::size(missed_bytes as u64)
-    )))
+    ))
 }

@@ -80,42 +80,16 @@ pub(super) async fn plan(
     }));
     for (group, topic, entry) in attachments() {
         let path = ["groups", group, "filters", topic];
-        let is_known = file.topics.contains_key(topic)
-            || sets.iter().any(|set| {
-                set.topics.contains_key(topic) || set.attachment(group, topic).is_some()
-            });
-        if !is_known || topic.starts_with(RETRY_PREFIX) {
-            planner.plan.add_error(
-                &path,
-                "must be a topic of the file or of the cluster, and no retry topic",
-            );
-        }
-        if is_system_group(group)
-            || [TOOLS_CONSUMER_GROUP, FILTERSRV_CONSUMER_GROUP].contains(&group.as_str())
-        {
-            planner.plan.add_error(
-                &path,
-                "tools and servers read as this group: use one of your own",
-            );
-        }
+        planner.check_group_and_topic(&path, file, group, topic);
         let Some(from_file) = planner.new_attachment(&path, group, topic, entry) else {
             continue;
         };
-        // Settings that the file omits keep their values. So start from the group's latest attachment of the same
-        // filter, if any set has one.
-        let existing = || sets.iter().filter_map(|set| set.attachment(group, topic));
-        let of_same_filter = existing().filter(|attachment| attachment.name == from_file.name);
-        let latest_of_same_filter =
-            of_same_filter.max_by_key(|attachment| attachment.attached_timestamp);
-        let mut desired = latest_of_same_filter.unwrap_or(&from_file).clone();
-        // The error policy is kept even when the group switches to another filter.
-        if let Some(before) = existing().max_by_key(|attachment| attachment.attached_timestamp) {
-            desired.on_error.clone_from(&before.on_error);
-        }
+        let mut desired = with_current_settings(sets, group, topic, &from_file);
         // An expression has no module or version, and travels in the attachment's parameters. Validate it only if it is
         // new.
         if let Some(expression) = from_file.expression() {
-            if !existing().any(|before| before.expression() == Some(expression)) {
+            let mut existing = sets.iter().filter_map(|set| set.attachment(group, topic));
+            if !existing.any(|before| before.expression() == Some(expression)) {
                 planner.plan.ok_or_add_error(
                     &[&path[..], &["where"]].concat(),
                     WhereFilter::parse(expression),
@@ -145,6 +119,26 @@ pub(super) async fn plan(
     }
 }
 
+/// Settings that the file omits keep their values. So this is the group's latest attachment of the same filter if any
+/// set has one, and otherwise `from_file`.
+fn with_current_settings(
+    sets: &[SetState],
+    group: &str,
+    topic: &str,
+    from_file: &FilterAttachment,
+) -> FilterAttachment {
+    let existing = || sets.iter().filter_map(|set| set.attachment(group, topic));
+    let of_same_filter = existing().filter(|attachment| attachment.name == from_file.name);
+    let latest_of_same_filter =
+        of_same_filter.max_by_key(|attachment| attachment.attached_timestamp);
+    let mut desired = latest_of_same_filter.unwrap_or(from_file).clone();
+    // The error policy is kept even when the group switches to another filter.
+    if let Some(before) = existing().max_by_key(|attachment| attachment.attached_timestamp) {
+        desired.on_error.clone_from(&before.on_error);
+    }
+    desired
+}
+
 async fn warn_of_mismatches(cx: &Context, expression: &str, group: &str, topic: &str) {
     let Ok(condition) = expression.parse() else {
         return;
@@ -156,6 +150,33 @@ async fn warn_of_mismatches(cx: &Context, expression: &str, group: &str, topic: 
 }
 
 impl Planner<'_> {
+    fn check_group_and_topic(
+        &mut self,
+        path: &[&str],
+        file: &ClusterFile,
+        group: &str,
+        topic: &str,
+    ) {
+        let is_known = file.topics.contains_key(topic)
+            || self.sets.iter().any(|set| {
+                set.topics.contains_key(topic) || set.attachment(group, topic).is_some()
+            });
+        if !is_known || topic.starts_with(RETRY_PREFIX) {
+            self.plan.add_error(
+                path,
+                "must be a topic of the file or of the cluster, and no retry topic",
+            );
+        }
+        if is_system_group(group)
+            || [TOOLS_CONSUMER_GROUP, FILTERSRV_CONSUMER_GROUP].contains(&group)
+        {
+            self.plan.add_error(
+                path,
+                "tools and servers read as this group: use one of your own",
+            );
+        }
+    }
+
     fn new_attachment(
         &mut self,
         path: &[&str],

@@ -73,12 +73,7 @@ pub(super) async fn plan(
                 .cloned()
                 .unwrap_or_else(|| new_topic(name).into()),
         );
-        if let Some(max) = set
-            .max_retention_hours
-            .filter(|max| reserve_hours(&after) > Some(*max))
-        {
-            plan.add_error(&["topics", name, "attributes", "reserve.time"], format!("{} keeps messages for at most {max} hours: give it an archiveLocation, or raise fileReservedTime", set.master.broker_name));
-        }
+        check_retention(plan, set, name, &after);
         // If the topic is leaving this set, do not give it write queues here again, unless the file names the set
         // explicitly and the set is active.
         let is_explicitly_requested = entry.sets.is_some() && state.is_active(set);
@@ -97,21 +92,7 @@ pub(super) async fn plan(
         {
             write_queues.insert(&*set.master.broker_name, after.write_queue_nums);
         }
-        let settings = of_topic(&after);
-        after.extras.attributes = prefixed_changes(
-            before.and_then(|topic| topic.extras.attributes.as_ref()),
-            after.extras.attributes,
-        );
-        if let Err(error) = check_topic(&after) {
-            plan.add_error(&path_of(name, entry, &[error.key()]), error);
-        }
-        plan.add_change(
-            Some(set),
-            format!("topic {name}"),
-            before.map(of_topic),
-            &settings,
-            Request::Topic(after),
-        );
+        add_topic_change(plan, set, name, entry, after);
     }
     let current_configs = sets
         .iter()
@@ -136,6 +117,40 @@ pub(super) async fn plan(
         plan_order(cx, plan, name, entry.order, write_queues).await?;
     }
     Ok(())
+}
+
+fn check_retention(plan: &mut Plan, set: &SetState, name: &str, after: &FullTopic) {
+    if let Some(max) = set
+        .max_retention_hours
+        .filter(|max| reserve_hours(after) > Some(*max))
+    {
+        plan.add_error(&["topics", name, "attributes", "reserve.time"], format!("{} keeps messages for at most {max} hours: give it an archiveLocation, or raise fileReservedTime", set.master.broker_name));
+    }
+}
+
+fn add_topic_change(
+    plan: &mut Plan,
+    set: &SetState,
+    name: &str,
+    entry: &Topic,
+    mut after: FullTopic,
+) {
+    let before = set.topics.get(name);
+    let settings = of_topic(&after);
+    after.extras.attributes = prefixed_changes(
+        before.and_then(|topic| topic.extras.attributes.as_ref()),
+        after.extras.attributes,
+    );
+    if let Err(error) = check_topic(&after) {
+        plan.add_error(&path_of(name, entry, &[error.key()]), error);
+    }
+    plan.add_change(
+        Some(set),
+        format!("topic {name}"),
+        before.map(of_topic),
+        &settings,
+        Request::Topic(after),
+    );
 }
 
 fn chosen_sets<'s>(
