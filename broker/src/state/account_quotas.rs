@@ -3,11 +3,10 @@
 
 use std::collections::BTreeMap;
 
+use minimq_journal::Change;
 use minimq_protocol::body::Attributes;
 
 use crate::base::RwLock;
-
-use super::Change;
 
 /// Maps an account's name to its quotas, which are stored as attributes: pairs of a quota key and a limit, both as
 /// text. An account without quotas has no entry.

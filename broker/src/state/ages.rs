@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use super::Corrections;
+use minimq_journal::Corrections;
 
 /// Another broker's correction is ignored if its `latest_ms` is further than this in the future: that broker's clock
 /// then disagrees with the local one.

@@ -16,16 +16,11 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use minimq_archive::{Losses, Segment};
-use minimq_protocol::body::FullTopic;
-use minimq_protocol::name;
+use minimq_journal::{ArchiveEdit, ArchiveOwner, Change};
 
 use crate::base::{RwLock, rank};
-use crate::config::BrokerConfig;
 
-use super::Change;
 use super::low_watermarks::LowWatermark;
-use super::topic_retention_hours;
-use super::{ArchiveEdit, ArchiveOwner};
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct ArchivedTopic {
@@ -270,20 +265,4 @@ impl ArchiveTable {
     pub(super) fn swap(&self, other: &Self) {
         self.0.swap(&other.0);
     }
-}
-
-/// The retention that the topic's `reserve.time` requests, or `deadLetterReserveTime` for a dead-letter topic.
-pub(crate) fn requested_retention_hours(config: &BrokerConfig, topic: &FullTopic) -> Option<i64> {
-    let dead_letter_retention = || {
-        let hours = config.archive.dead_letter_hours;
-        (hours > 0 && topic.topic_name.starts_with(name::DLQ_PREFIX))
-            .then(|| hours.max(config.store.file_reserved_time))
-    };
-    topic_retention_hours(topic).or_else(dead_letter_retention)
-}
-
-/// The requested retention, if it exceeds `fileReservedTime`, so that only the archive can provide it.
-pub(crate) fn archive_retention_hours(config: &BrokerConfig, topic: &FullTopic) -> Option<i64> {
-    requested_retention_hours(config, topic)
-        .filter(|hours| *hours > config.store.file_reserved_time)
 }

@@ -6,14 +6,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use minimq_journal::{CatalogCopyEdit, Change};
 use minimq_protocol::internal::catalog::entries::{BrokerKeyEntry, SetEntry, SetState, TopicEntry};
 use minimq_protocol::internal::catalog::map::{ABSENT, Entry, Opaque, Version};
 use minimq_protocol::internal::catalog::setting::{Kind, Setting};
 use tokio::time::Instant;
 
 use crate::base::RwLock;
-
-use super::{CatalogCopyEdit, Change};
 
 #[derive(Debug, Default)]
 pub(crate) struct CatalogCopy {

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
+use minimq_journal::Change;
 use minimq_protocol::body::{
     AttachedFilter, DeployedFilters, FilterAttachment, FilterNote, FilterVersion,
 };
@@ -12,7 +13,6 @@ use minimq_protocol::internal::on_error::OnError;
 
 use crate::base::{Mutex, RwLock};
 
-use super::Change;
 use super::mismatches::Mismatches;
 
 /// Maximum number of failures, and of log lines, that are kept for an attachment.

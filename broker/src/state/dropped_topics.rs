@@ -1,7 +1,8 @@
 //! The table of dropped topics.
 
+use minimq_journal::{Change, DroppedTopic};
+
 use super::nested_map::NestedMap;
-use super::{Change, DroppedTopic};
 
 /// By group and topic.
 #[derive(Debug, Default)]

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::RwLock;
+use minimq_journal::{Change, Corrections, ExpiryEdit, RetentionPeriod};
 
-use super::{Change, Corrections, ExpiryEdit, RetentionPeriod};
+use crate::base::RwLock;
 
 /// The table. It is empty as long as all masters have had correct clocks and the default retention.
 #[derive(Debug, Default)]

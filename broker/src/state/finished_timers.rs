@@ -5,10 +5,11 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use minimq_journal::{Change, TIMERS_PER_BLOCK};
+
 use crate::base::Mutex;
 
 use super::ranges::Ranges;
-use super::{Change, TIMERS_PER_BLOCK};
 
 /// The mask of the bits in `block` that belong to `offsets`.
 pub(crate) fn block_mask(block: i64, offsets: &Range<i64>) -> u128 {

@@ -1,9 +1,9 @@
 //! The table of the log's latest forks: the points at which it went on after a restore, a power cut or an election had
 //! lost its end.
 
-use crate::base::RwLock;
+use minimq_journal::Fork;
 
-use super::Fork;
+use crate::base::RwLock;
 
 const MAX_FORKS: usize = 8;
 

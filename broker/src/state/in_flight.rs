@@ -5,12 +5,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use minimq_journal::{Change, Step};
 use minimq_protocol::internal::catalog::entries::ConsumeMode;
 
 use crate::base::{HashMap, RwLock, rank};
 
-use super::Change;
-use super::Step;
 use super::in_flight_queue::InFlightQueue;
 use super::offsets::OffsetTable;
 
@@ -261,7 +260,8 @@ pub(crate) fn step_changes(
 
 #[cfg(test)]
 mod tests {
-    use super::super::PendingRun;
+    use minimq_journal::PendingRun;
+
     use super::super::in_flight_queue::QUEUES_COUNTED;
     use super::*;
 

@@ -1,8 +1,9 @@
 //! The table of late starts. A late start is wrong if the group was already reading the topic at another set, because
 //! it then skips messages. `consume/positions/new_sets.rs` rewinds the group if that turns out to be the case.
 
+use minimq_journal::{Change, LateStart};
+
 use super::nested_map::NestedMap;
-use super::{Change, LateStart};
 
 /// The outer key is the topic, and the inner key the group.
 #[derive(Debug, Default)]

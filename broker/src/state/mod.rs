@@ -26,6 +26,7 @@ mod mismatches;
 mod nested_map;
 mod offsets;
 mod ranges;
+mod requested_retention;
 mod retention_hours;
 mod seeks;
 mod skips;
@@ -34,9 +35,7 @@ mod tables;
 mod topics;
 
 pub(crate) use ages::AgeCalculator;
-pub(crate) use archived::{
-    ArchiveTable, ArchivedTopic, archive_retention_hours, requested_retention_hours,
-};
+pub(crate) use archived::{ArchiveTable, ArchivedTopic};
 pub(crate) use catalog_copy::CatalogCopy;
 pub(crate) use delay::DelayQueue;
 pub(crate) use deployed::{
@@ -53,13 +52,15 @@ pub(crate) use locks::QueueLocks;
 pub(crate) use low_watermarks::{LowWatermark, LowWatermarks};
 pub(crate) use minimq_journal::{
     ArchiveEdit, ArchiveOwner, CatalogCopyEdit, Change, Correction, Corrections, DroppedTopic,
-    ExpiryEdit, Fork, Jumps, LateStart, Ownership, PendingRun, QUEUE_ENDS_GROUP, QueueJump,
+    ExpiryEdit, Fork, LateStart, Ownership, PendingRun, QUEUE_ENDS_GROUP, QueueJump,
     RetentionPeriod, Seek, Step, TIMERS_PER_BLOCK,
 };
 pub(crate) use minimq_protocol::internal::limits::MAX_QUEUES;
 pub(crate) use offsets::{HANDLED_GROUP, OffsetTable, QueueOffsets, warn_if_moved_back};
 pub(crate) use ranges::Ranges;
-pub(crate) use retention_hours::topic_retention_hours;
+pub(crate) use requested_retention::{
+    archive_retention_hours, requested_retention_hours, topic_retention_hours,
+};
 pub(crate) use seeks::seek_changes;
 pub(crate) use skips::jump_changes;
 pub(crate) use table::{ChangeCursor, Entries, Item, Table};

@@ -9,14 +9,10 @@ use minimq_protocol::name;
 
 use crate::config::BrokerConfig;
 
-use super::{Tables, archive_retention_hours, requested_retention_hours};
-
-/// A topic's `reserve.time`; `None` if the topic uses the broker's retention.
-pub(crate) fn topic_retention_hours(topic: &FullTopic) -> Option<i64> {
-    RESERVE_TIME
-        .number_in(&topic.extras.attributes)
-        .filter(|hours| *hours > 0)
-}
+use super::requested_retention::{
+    archive_retention_hours, requested_retention_hours, topic_retention_hours,
+};
+use super::tables::Tables;
 
 impl Tables {
     /// The topic's recorded retention; 0 if the topic is not archived.

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use minimq_journal::{Change, Seek};
+
 use super::nested_map::NestedMap;
-use super::{Change, Seek};
 
 /// The most queue ids in one change, so that it fits into the smallest log file.
 const IDS_PER_CHANGE: usize = 64;

@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use minimq_journal::{Change, Jumps, QueueJump};
+
 use super::nested_map::NestedMap;
-use super::{Change, Jumps, QueueJump, Ranges};
+use super::ranges::Ranges;
 
 /// The most jumps in one change, so that it fits into the smallest log file.
 const JUMPS_PER_CHANGE: usize = 8;

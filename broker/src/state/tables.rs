@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use minimq_journal::Change;
 use minimq_protocol::body::ConsumerOffsetWrapper;
 
 use crate::selector::registered::RegisteredFilters;
 
-use super::Change;
 use super::account_quotas::AccountQuotas;
 use super::archived::ArchiveTable;
 use super::catalog_copy::CatalogCopy;

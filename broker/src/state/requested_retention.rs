@@ -1,0 +1,30 @@
+//! The retention that a topic's attributes and the broker's settings request, whatever the tables have recorded.
+
+use minimq_protocol::body::FullTopic;
+use minimq_protocol::internal::attributes::RESERVE_TIME;
+use minimq_protocol::name;
+
+use crate::config::BrokerConfig;
+
+/// A topic's `reserve.time`; `None` if the topic uses the broker's retention.
+pub(crate) fn topic_retention_hours(topic: &FullTopic) -> Option<i64> {
+    RESERVE_TIME
+        .number_in(&topic.extras.attributes)
+        .filter(|hours| *hours > 0)
+}
+
+/// The retention that the topic's `reserve.time` requests, or `deadLetterReserveTime` for a dead-letter topic.
+pub(crate) fn requested_retention_hours(config: &BrokerConfig, topic: &FullTopic) -> Option<i64> {
+    let dead_letter_retention = || {
+        let hours = config.archive.dead_letter_hours;
+        (hours > 0 && topic.topic_name.starts_with(name::DLQ_PREFIX))
+            .then(|| hours.max(config.store.file_reserved_time))
+    };
+    topic_retention_hours(topic).or_else(dead_letter_retention)
+}
+
+/// The requested retention, if it exceeds `fileReservedTime`, so that only the archive can provide it.
+pub(crate) fn archive_retention_hours(config: &BrokerConfig, topic: &FullTopic) -> Option<i64> {
+    requested_retention_hours(config, topic)
+        .filter(|hours| *hours > config.store.file_reserved_time)
+}
