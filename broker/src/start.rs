@@ -20,7 +20,7 @@ use crate::config::BrokerConfig;
 use crate::ha::{Role, RoleFiles};
 use crate::listeners::{Listeners, identity};
 use crate::metrics::StartupStatus;
-use crate::opening::Opener;
+use crate::opening::{Opened, Opener};
 use crate::requests::access;
 use crate::requests::outgoing::{AttachmentCheck, RemotePeers};
 use crate::services::Broker;
@@ -116,7 +116,7 @@ impl Broker {
         let startup_status = Arc::new(StartupStatus::default());
         let monitoring = metrics::start_monitoring(&settings, startup_status.clone())
             .map_err(|error| StartError::Setting(error.to_string()))?;
-        let mut progress = move |recovery| {
+        let progress = move |recovery| {
             startup_status.set_progress(recovery);
             progress(recovery);
         };
@@ -124,21 +124,7 @@ impl Broker {
         let timings = environment.timings;
         let node_problems = environment.node_problems.clone();
         let now_ms = clock.now_ms();
-        let opener_settings = settings.clone();
-        let opened = tokio::task::spawn_blocking(move || {
-            let mut opener = Opener {
-                config: &opener_settings,
-                store_config: opener_settings.store_config(),
-                environment: &environment,
-                peers: &RemotePeers(client_of(&opener_settings)?),
-                progress: &mut progress,
-            };
-            opener.open()
-        });
-        let opened = opened
-            .await
-            .map_err(|e| StartError::Setting(format!("opening the store failed: {e}")));
-        let opened = opened??;
+        let opened = open_store(settings.clone(), environment, progress).await?;
         let users_lock = ha::UsersFolderLock::acquire(&settings)?;
         let access = access::open(&settings, clock.clone())?;
 
@@ -176,27 +162,10 @@ impl Broker {
             attachment_check.compare(),
             broker.replication.pause_if_replaced()
         );
-        // Another broker on this machine may hold one of these ports as its replication port. Ask it to release the
-        // port.
-        for addr in &listeners.addrs {
-            ha::port::request_release(*addr).await;
-        }
-        let journal_broker = broker.clone();
-        // Write the pending metadata before serving. On failure, the periodic journal task reports and retries it.
-        let _ = tokio::task::spawn_blocking(move || journal_broker.replication.maintain_journal())
-            .await;
+        prepare_to_serve(&broker, &listeners.addrs).await;
         let server = listeners.serve(&broker, &settings, latencies.clone())?;
         let stop_on_drop = StopOnDrop(broker.clone());
-        if broker.config.get().is_slave() {
-            broker.replication.start_following();
-        }
-        broker
-            .tasks
-            .spawn(broker.replication.clone().run_role_loop());
-        // A replaced master refuses sends while it waits for its successor to make it a slave.
-        if let Some(other) = other_master {
-            broker.replication.wait_for_demotion(&other).await;
-        }
+        start_role(&broker, other_master).await;
         broker.registration.changed();
         broker.start_tasks(attachment_check);
         match replication_listener {
@@ -207,18 +176,7 @@ impl Broker {
             }
             Err(reason) => broker.replication.report_no_slave_port(reason),
         }
-        if !broker.config.get().is_slave() {
-            broker.catalog.wait_until_caught_up(CATALOG_TIMEOUT).await;
-        }
-        broker.registrar.wait_for_first_registration().await;
-        // Wait briefly to learn from the other masters which consumer groups already exist. Until then, this broker
-        // cannot tell a new group from an existing one, and would start it at the first message.
-        let registered = broker.registration.registered.get();
-        broker
-            .positions
-            .new_sets
-            .wait_for_discovery(registered)
-            .await;
+        wait_for_cluster(&broker).await;
         if let (Some(monitoring), Some(latencies)) = (&monitoring, latencies) {
             monitoring.show(Served::new(&broker, latencies));
         }
@@ -230,6 +188,67 @@ impl Broker {
             server,
         })
     }
+}
+
+async fn open_store(
+    settings: Arc<BrokerConfig>,
+    environment: Environment,
+    mut progress: impl FnMut(RecoveryProgress) + Send + 'static,
+) -> Result<Opened, StartError> {
+    let opened = tokio::task::spawn_blocking(move || {
+        let mut opener = Opener {
+            config: &settings,
+            store_config: settings.store_config(),
+            environment: &environment,
+            peers: &RemotePeers(client_of(&settings)?),
+            progress: &mut progress,
+        };
+        opener.open()
+    });
+    opened
+        .await
+        .map_err(|e| StartError::Setting(format!("opening the store failed: {e}")))?
+}
+
+async fn prepare_to_serve(broker: &Arc<Broker>, addrs: &[SocketAddr]) {
+    // Another broker on this machine may hold one of these ports as its replication port. Ask it to release the port.
+    for addr in addrs {
+        ha::port::request_release(*addr).await;
+    }
+    let journal_broker = broker.clone();
+    // Write the pending metadata before serving. On failure, the periodic journal task reports and retries it.
+    let _ =
+        tokio::task::spawn_blocking(move || journal_broker.replication.maintain_journal()).await;
+}
+
+/// `other_master` is the broker that has replaced this master, if any.
+async fn start_role(broker: &Broker, other_master: Option<String>) {
+    if broker.config.get().is_slave() {
+        broker.replication.start_following();
+    }
+    broker
+        .tasks
+        .spawn(broker.replication.clone().run_role_loop());
+    // A replaced master refuses sends while it waits for its successor to make it a slave.
+    if let Some(other) = other_master {
+        broker.replication.wait_for_demotion(&other).await;
+    }
+}
+
+/// Waits briefly for the catalog, the name servers and the other masters.
+async fn wait_for_cluster(broker: &Broker) {
+    if !broker.config.get().is_slave() {
+        broker.catalog.wait_until_caught_up(CATALOG_TIMEOUT).await;
+    }
+    broker.registrar.wait_for_first_registration().await;
+    // Wait briefly to learn from the other masters which consumer groups already exist. Until then, this broker
+    // cannot tell a new group from an existing one, and would start it at the first message.
+    let registered = broker.registration.registered.get();
+    broker
+        .positions
+        .new_sets
+        .wait_for_discovery(registered)
+        .await;
 }
 
 impl Running {

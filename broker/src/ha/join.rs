@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minimq_protocol::acl_signature::Proof;
-use minimq_store::{Member, StoreError, StoreRole};
+use minimq_store::{EpochsContent, Member, StoreError, StoreRole};
 use tokio::io::AsyncReadExt;
 
 use crate::base::{LogStream, may_block};
@@ -160,48 +160,9 @@ impl Replication {
             .map_err(JoinError::Refused)?;
         let store = self.store.clone();
         let epoch_state = blocking(move || store.log_store().take_part(StoreRole::Master)).await?;
-        // Refuse a slave that has followed a newer master. With elections, any higher epoch shows that. With configured
-        // roles, a master's epoch also rises at each restart, and a promotion makes it jump, so `is_outdated_by` looks
-        // only for such a jump.
-        let master_is_outdated = if self.role.uses_elections() {
-            join.newest_epoch > epoch_state.newest_seen
-        } else {
-            epoch_state.is_outdated_by(join.newest_epoch)
-        };
-        if master_is_outdated && self.role.uses_elections() {
-            return Err(JoinError::Refused(format!(
-                "the slave knows epoch {}, and the master's is {}: it had a configured role before, or belongs to another set. If its \
-                 messages are of this set, run `mqadmin broker elect {}`: the next epoch is above both",
-                join.newest_epoch, epoch_state.newest_seen, self.identity.name
-            )));
-        }
-        if master_is_outdated {
-            return Err(JoinError::Refused(format!(
-                "a slave was promoted to master after {}, whose epoch is {}; this slave knows epoch {}. Stop the old master, and \
-                 start it with brokerRole=SLAVE and a brokerId of its own",
-                self.identity.address, epoch_state.newest_seen, join.newest_epoch
-            )));
-        }
-        // This master has had a power cut, and must first copy the end of its log back from a slave; `MasterRestores`
-        // tells the caller to do that. Normally any slave will do. But with `minInSyncReplicas` above 1, the master
-        // could not accept messages alone anyway. It then waits for a slave that was last in sync, if it knows of one,
-        // and refuses the others.
+        self.refuse_if_outdated(&join, &epoch_state)?;
         if self.log.must_restore() {
-            let is_joining_slave = |member: &Member| member.store_id == join.member.store_id;
-            let restores_from_any_slave = epoch_state.in_sync.is_empty()
-                || !self.config.get().waits_indefinitely_for_restore();
-            if restores_from_any_slave || epoch_state.in_sync.iter().any(is_joining_slave) {
-                return Err(JoinError::MasterRestores);
-            }
-            let ids: Vec<_> = epoch_state
-                .in_sync
-                .iter()
-                .map(|member| member.broker_id)
-                .collect();
-            return Err(JoinError::Refused(format!(
-                "the master had a power cut, and needs its last messages from a slave that was in sync (brokerId {ids:?}): start \
-                 one with its store. If all of them are lost, set minInSyncReplicas=1 on the master until this slave is in sync"
-            )));
+            return Err(self.restore_or_refuse(&join, &epoch_state));
         }
         let log = self.store.log();
         let mut master_log = self.describe_log(StoreRole::Master).await?;
@@ -237,6 +198,58 @@ impl Replication {
             .add(peer, Some(join.member), start_offset, start_offset)
             .map_err(|error| JoinError::Refused(error.to_string()))?;
         Ok((start_offset, account))
+    }
+
+    /// Refuses a slave that has followed a newer master. With elections, any higher epoch shows that. With configured
+    /// roles, a master's epoch also rises at each restart, and a promotion makes it jump, so `is_outdated_by` looks
+    /// only for such a jump.
+    fn refuse_if_outdated(
+        &self,
+        join: &Join,
+        epoch_state: &EpochsContent,
+    ) -> Result<(), JoinError> {
+        let master_is_outdated = if self.role.uses_elections() {
+            join.newest_epoch > epoch_state.newest_seen
+        } else {
+            epoch_state.is_outdated_by(join.newest_epoch)
+        };
+        if master_is_outdated && self.role.uses_elections() {
+            return Err(JoinError::Refused(format!(
+                "the slave knows epoch {}, and the master's is {}: it had a configured role before, or belongs to another set. If its \
+                 messages are of this set, run `mqadmin broker elect {}`: the next epoch is above both",
+                join.newest_epoch, epoch_state.newest_seen, self.identity.name
+            )));
+        }
+        if master_is_outdated {
+            return Err(JoinError::Refused(format!(
+                "a slave was promoted to master after {}, whose epoch is {}; this slave knows epoch {}. Stop the old master, and \
+                 start it with brokerRole=SLAVE and a brokerId of its own",
+                self.identity.address, epoch_state.newest_seen, join.newest_epoch
+            )));
+        }
+        Ok(())
+    }
+
+    /// After a power cut, this master must first copy the end of its log back from a slave; `MasterRestores` tells the
+    /// caller to do that. Normally any slave will do. But with `minInSyncReplicas` above 1, the master could not accept
+    /// messages alone anyway. It then waits for a slave that was last in sync, if it knows of one, and refuses the
+    /// others.
+    fn restore_or_refuse(&self, join: &Join, epoch_state: &EpochsContent) -> JoinError {
+        let is_joining_slave = |member: &Member| member.store_id == join.member.store_id;
+        let restores_from_any_slave =
+            epoch_state.in_sync.is_empty() || !self.config.get().waits_indefinitely_for_restore();
+        if restores_from_any_slave || epoch_state.in_sync.iter().any(is_joining_slave) {
+            return JoinError::MasterRestores;
+        }
+        let ids: Vec<_> = epoch_state
+            .in_sync
+            .iter()
+            .map(|member| member.broker_id)
+            .collect();
+        JoinError::Refused(format!(
+            "the master had a power cut, and needs its last messages from a slave that was in sync (brokerId {ids:?}): start \
+             one with its store. If all of them are lost, set minInSyncReplicas=1 on the master until this slave is in sync"
+        ))
     }
 
     pub(super) async fn describe_log(&self, role: StoreRole) -> Result<MasterLog, StoreError> {

@@ -93,6 +93,42 @@ impl Replication {
                 handed_over: false,
             });
         }
+        self.refuse_if_unfit(force)?;
+        let elected_at_ms = self.election_time();
+        let local_id = self.config.get().broker.broker_id;
+        let old_master = self.find_old_master(force)?;
+        let handed_over = self
+            .take_over_if_reachable(old_master.as_deref(), local_id, elected_at_ms, force)
+            .await?;
+        let role = self.role.files.role_as_master();
+        // The two brokers swap ids: this one gets the master id 0. If the old master has not handed over, save its
+        // address and new id for `notify_replaced_master`.
+        let replaced = old_master.clone().filter(|_| !handed_over);
+        let assigned = AssignedRole {
+            elected_at_ms,
+            role,
+            id: 0,
+            master: None,
+            replaced: replaced.map(|address| ReplacedMaster {
+                address,
+                id: local_id,
+            }),
+        };
+        self.change_role(Event::Promote {
+            role: assigned,
+            is_clean: handed_over,
+        })
+        .await?;
+        let log_end = self.slaves.end_at_start();
+        Ok(PromotionOutcome {
+            role,
+            log_end,
+            old_master,
+            handed_over,
+        })
+    }
+
+    fn refuse_if_unfit(&self, force: bool) -> Result<(), Refusal> {
         self.log.refuse_while_corrupt()?;
         if let Some(reason) = self.promotion_blocker() {
             return Err(Refusal::error(reason));
@@ -102,8 +138,11 @@ impl Replication {
                 "{reason}. Elect another member, or use --force and lose the users"
             )));
         }
-        let elected_at_ms = self.election_time();
-        let local_id = self.config.get().broker.broker_id;
+        Ok(())
+    }
+
+    /// The old master's address for clients. `None` if it is this broker's own, or if it is unknown and `force` is set.
+    fn find_old_master(&self, force: bool) -> Result<Option<String>, Refusal> {
         let old_master = self.master.places().map(|addresses| addresses.clients);
         let old_master = old_master.or_else(|| self.role.files.last_master());
         if old_master.is_none() && !force {
@@ -112,10 +151,21 @@ impl Replication {
                  come back, use --force"
             )));
         }
-        let old_master = old_master
-            .filter(|address| *address != self.identity.address_in_routes(&self.config.get()));
+        Ok(old_master
+            .filter(|address| *address != self.identity.address_in_routes(&self.config.get())))
+    }
+
+    /// Returns whether the old master has handed over. Fails if going on without that may lose messages, unless `force`
+    /// is set.
+    async fn take_over_if_reachable(
+        self: &Arc<Self>,
+        old_master: Option<&str>,
+        local_id: i64,
+        elected_at_ms: i64,
+        force: bool,
+    ) -> Result<bool, Refusal> {
         let mut handed_over = false;
-        match &old_master {
+        match old_master {
             Some(address)
                 if self
                     .fetch_peer_state(address)
@@ -150,32 +200,7 @@ impl Replication {
             }
             _ => self.refuse_if_peer_is_ahead().await?,
         }
-        let role = self.role.files.role_as_master();
-        // The two brokers swap ids: this one gets the master id 0. If the old master has not handed over, save its
-        // address and new id for `notify_replaced_master`.
-        let replaced = old_master.clone().filter(|_| !handed_over);
-        let assigned = AssignedRole {
-            elected_at_ms,
-            role,
-            id: 0,
-            master: None,
-            replaced: replaced.map(|address| ReplacedMaster {
-                address,
-                id: local_id,
-            }),
-        };
-        self.change_role(Event::Promote {
-            role: assigned,
-            is_clean: handed_over,
-        })
-        .await?;
-        let log_end = self.slaves.end_at_start();
-        Ok(PromotionOutcome {
-            role,
-            log_end,
-            old_master,
-            handed_over,
-        })
+        Ok(handed_over)
     }
 
     /// The timestamp for this promotion. If two brokers claim to be master, the later timestamp wins. So the result is
