@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
+use crate::mqadmin::support::finish;
+
 /// Key, default (`?`: depends on the machine, or none), whether it is important, whether it has a meaning here.
 /// Unlike in 4.9.8, `enablePropertyFilter` is on by default, and `flushCommitLogThoroughInterval` is as short as
 /// `flushIntervalCommitLog`.
@@ -342,5 +344,29 @@ fn a_ratio_that_rocketmq_clamps_and_keys_of_tiered_storage_get_a_warning() {
     ] {
         let (good, stderr) = check(home.path(), file);
         assert!(good && stderr.contains(warning), "{file}: {stderr}");
+    }
+}
+
+#[test]
+fn a_server_that_prints_its_settings_warns_about_its_file() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "logLevl=debug\n").unwrap();
+    for program in [
+        env!("CARGO_BIN_EXE_mqbroker"),
+        env!("CARGO_BIN_EXE_mqnamesrv"),
+        env!("CARGO_BIN_EXE_mqfiltersrv"),
+        env!("CARGO_BIN_EXE_mqproxy"),
+    ] {
+        for option in ["-p", "-m"] {
+            let run = finish(Command::new(program).args([option, "-c"]).arg(file.path()));
+            assert!(
+                run.status == 0
+                    && run.err.contains("did you mean logLevel?")
+                    && run.err.contains("sets no key"),
+                "{program}: {run:?}"
+            );
+            let run = finish(Command::new(program).args([option, "-t"]));
+            assert_eq!(run.status, 1, "{program}: {run:?}");
+        }
     }
 }

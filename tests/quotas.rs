@@ -12,7 +12,7 @@ use minimq_protocol::refusal::RefusalKind;
 use minimq_testkit::wait::until_async;
 
 use crate::metrics::{metrics, values};
-use crate::mqadmin::deployed::DIVISIBLE;
+use crate::mqadmin::deployed_filters::DIVISIBLE;
 use crate::mqadmin::support::Lab;
 
 const KEEP_ALL: &str = r#"(module (memory (export "memory") 1) (func (export "minimq_filter_abi_1"))

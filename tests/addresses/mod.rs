@@ -2,7 +2,7 @@
 
 mod commands;
 pub(crate) mod gateway;
-mod own_parts;
+mod unreachable_own_address;
 mod wrong_cluster;
 
 use std::net::SocketAddr;

@@ -12,7 +12,7 @@ use minimq_client::Message;
 use minimq_testkit::Program;
 use minimq_testkit::wait::Within;
 
-use super::finding::traced;
+use super::message_search::traced;
 use super::pages::{away, link};
 use super::scene::{Console, HOSTILE, LONG_PATIENCE, Scene, ask, crowd, form};
 

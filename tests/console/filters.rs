@@ -6,9 +6,9 @@ use minimq_protocol::body::FilterAttachment;
 use serde_json::json;
 
 use super::browser::Browser;
-use super::remedies::IS_DRAWN_AS_TEXT;
+use super::dead_letters_and_offsets::IS_DRAWN_AS_TEXT;
 use super::scene::{Console, HOSTILE};
-use crate::mqadmin::deployed::DIVISIBLE;
+use crate::mqadmin::deployed_filters::DIVISIBLE;
 
 const ONE: &str = "/filter?group=picky&topic=Orders";
 

@@ -2,14 +2,14 @@
 
 mod actions;
 mod browser;
+mod dead_letters_and_offsets;
 mod filters;
-mod finding;
-mod guards;
+mod lookups_and_figures;
+mod message_search;
 mod overview;
 mod pages;
-mod questions;
 mod quotas;
-mod remedies;
+mod refused_requests;
 mod retention;
 pub(crate) mod scene;
 mod settings;

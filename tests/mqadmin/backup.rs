@@ -8,7 +8,7 @@ use std::sync::mpsc;
 use minimq::{ClusterBuilder, Data, Role};
 use serde_json::Value;
 
-use super::deployed::DIVISIBLE;
+use super::deployed_filters::DIVISIBLE;
 use super::support::{Lab, Run, WAIT, bare, finish, runtime, tool};
 use crate::broker_process::{Wire, broker_command, produce, pull_all, start_broker};
 
@@ -700,7 +700,7 @@ fn a_copy_of_a_running_store_needs_only_its_recovery_and_damage_in_it_stands_out
     );
 
     let sound = files(&copy.join("commitlog"));
-    super::offline::turn_byte(&copy, b"body-10");
+    super::offline_stores::turn_byte(&copy, b"body-10");
     let run = verify();
     assert!(
         run.status == 4 && run.out.lines().count() == 5 && run.out.contains("damaged: "),

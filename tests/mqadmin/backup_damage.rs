@@ -5,7 +5,7 @@ use std::path::Path;
 use serde_json::Value;
 
 use super::backup::{bodies, fill, is_refused, plain, start};
-use super::offline::turn_byte;
+use super::offline_stores::turn_byte;
 use super::support::{Lab, Run, WAIT, bare, runtime};
 
 /// A broker with three messages in T. The tag of the second is damaged, in a file that a start does not read.

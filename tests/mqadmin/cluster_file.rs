@@ -5,7 +5,7 @@ use std::process::Command;
 use minimq::Role;
 use minimq_testkit::Program;
 
-use super::deployed::DIVISIBLE;
+use super::deployed_filters::DIVISIBLE;
 use super::support::{Lab, Run, WAIT, bare, finish, runtime, tool};
 use super::users::{KEYS, ROOT};
 

@@ -4,7 +4,7 @@ use minimq::Role;
 use minimq_client::Client;
 use serde_json::{Value, json};
 
-use super::service::{Fault, Service, bury, dead_letters, fill};
+use super::failing_consumer::{Fault, Service, bury, dead_letters, fill};
 use super::support::{Lab, WAIT, runtime};
 use super::terminal::on_terminal;
 

@@ -13,10 +13,10 @@ use minimq_protocol::internal::verdicts::STILL_COMPILING;
 use minimq_remoting::{Answers, Client, ClientConfig, ServerRequests};
 use parking_lot::Mutex;
 
-use super::deployed::DIVISIBLE;
+use super::deployed_filters::DIVISIBLE;
+use super::failing_consumer::dead_letters;
 use super::filter_scene::{A, Scene};
 use super::filters::modulo;
-use super::service::dead_letters;
 use super::support::WAIT;
 
 /// A filter server that compiles for as long as the test wants.

@@ -3,7 +3,7 @@
 use minimq_client::Message;
 use serde_json::json;
 
-use super::deployed::DIVISIBLE;
+use super::deployed_filters::DIVISIBLE;
 use super::filter_scene::{A, Scene};
 use super::filters::modulo;
 use super::support::finish;

@@ -363,3 +363,28 @@ fn only_a_group_that_has_handled_a_message_is_said_to_have_consumed_it() {
     });
     assert_eq!(states, expected);
 }
+
+#[test]
+fn one_plain_message_with_properties_is_sent_and_shown() {
+    let lab = Lab::shared();
+    lab.topic("Plain", 1);
+    let sent = lab.ok("send Plain x -b broker-a --property a=1 --property b=2,c=3");
+    assert!(sent.starts_with("1 message sent"), "{sent}");
+    lab.stored("Plain", 1);
+    let query = "queryMsgByOffset -t Plain -b broker-a -i 0 -o 0";
+    let found: serde_json::Value =
+        serde_json::from_str(&lab.ok(&format!("{query} --json"))).unwrap();
+    assert_eq!(
+        ["a", "b", "c"].map(|name| &found["properties"][name]),
+        ["1", "2", "3"]
+    );
+    lab.fails("topicList --json -o text", 1);
+    for line in [
+        query,
+        "consume Plain",
+        "queryCq -t Plain -q 0 -i 0 -b broker-a",
+    ] {
+        let text = lab.ok(line);
+        assert!(!text.contains("null"), "{text}");
+    }
+}

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use minimq_client::{Client, Error, StartFrom};
 
-use super::service::{dead_letters, fill};
+use super::failing_consumer::{dead_letters, fill};
 use super::support::{Lab, WAIT, runtime};
 use crate::console::scene::Console;
 

@@ -14,7 +14,7 @@ use minimq_testkit::Keys;
 use minimq_testkit::ports;
 use serde_json::Value;
 
-use super::shapes::{Seen, Shapes};
+use super::json_shapes::{Seen, Shapes};
 use super::support::{Lab, WAIT, bare, runtime};
 
 pub(super) fn lab(builder: ClusterBuilder) -> Lab {

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use super::access::guarded;
 use super::filters::{FAILING, TALKATIVE, modulo};
-use super::offline::turn_byte;
+use super::offline_stores::turn_byte;
 use super::retention::{segments, with_archive};
 use super::snapshots::{Book, Kept, start};
 use super::support::{Lab, WAIT};

@@ -8,8 +8,8 @@ use std::path::Path;
 use minimq::Data;
 use minimq_client::{Client, Filter, Message, OrderedOutcome, StartFrom};
 
+use super::json_shapes::{Seen, Shapes};
 use super::masks::Masks;
-use super::shapes::{Seen, Shapes};
 use super::snapshot_scenes as scenes;
 use super::support::{Lab, Run, WAIT, bare, commit, finish, runtime, tool};
 
@@ -523,13 +523,13 @@ fn remedies(lab: &Lab, book: &mut Book) {
     json(book, &rewind);
     json(book, &skip);
     // The message was skipped twice, and has one letter.
-    super::service::dead_letters(lab, "SnapCG", 1);
-    super::service::fill(lab, ("SnapR", "broker-a", 0), "A", &["second"]);
+    super::failing_consumer::dead_letters(lab, "SnapCG", 1);
+    super::failing_consumer::fill(lab, ("SnapR", "broker-a", 0), "A", &["second"]);
     json(
         book,
         &format!("skipMessage {queue} --offset 1 --dead-letter"),
     );
-    super::service::dead_letters(lab, "SnapCG", 2);
+    super::failing_consumer::dead_letters(lab, "SnapCG", 2);
     book.take(
         Kept::Steady,
         &[

@@ -8,7 +8,7 @@ use minimq_testkit::turn;
 use minimq_testkit::wait::Within;
 use serde_json::Value;
 
-use super::shapes::{Seen, Shapes};
+use super::json_shapes::{Seen, Shapes};
 
 /// How long a condition may take to come true.
 pub(crate) const WAIT: Within = Within::seconds(60);

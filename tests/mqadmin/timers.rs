@@ -1,5 +1,6 @@
 //! Timed messages: `send --after` and `--at`, `timerList` and `timerRecall`.
 
+use minimq_common::clock::Clock;
 use serde_json::{Value, json};
 
 use super::support::{Lab, WAIT};
@@ -104,4 +105,25 @@ fn a_copy_of_a_message_that_has_waited_does_not_wait_again() {
             .count(),
         1
     );
+}
+
+#[test]
+fn a_message_is_due_tomorrow_or_after_a_span() {
+    const HOUR: i64 = 3_600_000;
+    let lab = Lab::shared();
+    lab.topic("DueAt", 1);
+    let due = |key: &str, at: &str| {
+        assert_eq!(
+            lab.json(&format!("send DueAt x -k {key} --at {at}"))["sent"],
+            1
+        );
+        WAIT.until("the timer", || {
+            lab.json(&format!("timerList -t DueAt -k {key}"))[0]["due"].as_i64()
+        })
+    };
+    let before = Clock::system().now_ms();
+    let sent = due("span", "+2h") - 2 * HOUR;
+    assert!((before..=Clock::system().now_ms()).contains(&sent));
+    assert_eq!(due("day", "tomorrow 08:00") % (24 * HOUR), 8 * HOUR);
+    lab.ok("send DueAt x --at tomorrow");
 }

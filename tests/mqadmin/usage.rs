@@ -1,5 +1,7 @@
 //! How the tool is called: names, options, help, mistakes, and servers that are not there (case cli-01).
 
+use std::path::Path;
+
 use serde_json::Value;
 
 use super::support::{Lab, bare, finish, tool};
@@ -340,4 +342,18 @@ fn output_to_a_pipe_has_no_colour_and_may_be_closed_early() {
         .status()
         .unwrap();
     assert_eq!(status.code(), Some(0));
+}
+
+#[test]
+fn an_error_says_its_code_once_and_names_our_own_page() {
+    let lab = Lab::shared();
+    let said = lab.fails("updateNamesrvConfig -k kvConfigPath -v x", 3);
+    assert_eq!(said.to_lowercase().matches("code").count(), 1, "{said}");
+    let said = lab.fails("topicRoute -t NoSuchTopic", 5);
+    let page = "docs/reference/errors.md";
+    assert!(
+        said.contains(page) && !said.contains("apache.org"),
+        "{said}"
+    );
+    assert!(Path::new(env!("CARGO_MANIFEST_DIR")).join(page).exists());
 }

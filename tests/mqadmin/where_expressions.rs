@@ -5,7 +5,7 @@ use minimq_client::{Client, Message};
 use minimq_protocol::body::FilterAttachment;
 use serde_json::json;
 
-use super::deployed::DIVISIBLE;
+use super::deployed_filters::DIVISIBLE;
 use super::support::{Lab, WAIT, bare, runtime};
 
 /// Without blanks, so that it is one word of a line.

@@ -1,15 +1,12 @@
-//! The real `mqnamesrv` over sockets: recorded conversations (`replay`), reported faults (`cases`), what is
-//! kept and who may change it (`changes`), the program itself
-//! (`program`), random input (`soak`), three of them that agree (`consensus`), also with bad
-//! disks and DNS (`faults`), and their catalogs (`catalog`).
+//! The real `mqnamesrv` over sockets, alone and in a Raft group of three.
 
-mod cases;
 mod catalog;
-mod changes;
 mod consensus;
+mod displaced_slaves;
 mod faults;
 mod harness;
 mod program;
-mod replay;
+mod recorded_requests;
+mod rocketmq_regressions;
+mod settings_and_access;
 mod soak;
-mod successors;

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::*;
-use crate::mqadmin::findings::{commands_of, findings_in};
+use crate::mqadmin::health_findings::{commands_of, findings_in};
 use crate::mqadmin::terminal::on_terminal;
 
 impl Machines {

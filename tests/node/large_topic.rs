@@ -5,7 +5,7 @@ use minimq_protocol::refusal::RefusalKind;
 use minimq_testkit::{Mount, skip};
 
 use super::*;
-use crate::mqadmin::findings::{commands_of, findings_in};
+use crate::mqadmin::health_findings::{commands_of, findings_in};
 
 async fn producer(machines: &Machines) -> Producer {
     machines.ok("user create shop -p secret-of-shop -t Super");

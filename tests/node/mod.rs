@@ -1,23 +1,23 @@
 //! `minimq node`, with each machine on loopback ports of its own. `packaging/install/nodes.py` runs docs/operate/deploy.md on separate hosts.
 
 mod advertised;
+mod dns;
 mod full_disk;
+mod gateways;
 mod growing;
 mod health;
 mod keys;
 mod large_topic;
+mod lost_disks;
 mod mistakes;
-mod names;
-mod one_address;
 mod order_service;
 mod private_folders;
 mod released;
-mod replacing;
 mod second_site;
-mod serving;
 mod settings;
 mod shrinking;
-mod sickness;
+mod slow_disks;
+mod three_nodes;
 mod upgrade;
 
 use std::collections::BTreeMap;

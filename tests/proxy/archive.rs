@@ -4,7 +4,7 @@ use super::receiving::waiting;
 use super::sdk::*;
 use super::{WAIT, cluster, start};
 use crate::metrics::{metrics, values};
-use crate::mqadmin::service::dead_letters;
+use crate::mqadmin::failing_consumer::dead_letters;
 use crate::mqadmin::support::{Lab, commit};
 
 /// Returns when the log has none of its present messages.

@@ -3,14 +3,14 @@
 
 mod access;
 mod archive;
-mod attempts;
-mod changes;
+mod client_starts;
 mod deadlines;
 mod dedup;
+mod delivery_attempts;
+mod embedded;
 mod failures;
 pub(crate) mod gateway;
 mod http;
-mod inner;
 mod layers;
 mod limits;
 mod lost_sets;
@@ -26,8 +26,8 @@ mod receiving;
 mod rights;
 mod sdk;
 mod sending;
-mod starts;
 mod timeouts;
+mod topic_changes;
 
 use minimq::ClusterBuilder;
 use minimq_testkit::wait::Within;

@@ -13,8 +13,8 @@ use super::sending::gzip;
 use super::{WAIT, cluster, start};
 use crate::broker_process::Wire;
 use crate::metrics::{metrics, values};
-use crate::mqadmin::deployed::DIVISIBLE;
-use crate::mqadmin::service::dead_letters;
+use crate::mqadmin::deployed_filters::DIVISIBLE;
+use crate::mqadmin::failing_consumer::dead_letters;
 
 fn filtered(group: &str, kind: i32, expression: &str) -> ReceiveMessageRequest {
     let filter_expression = Some(FilterExpression {

@@ -14,7 +14,7 @@ use minimq_testkit::ports;
 use rustix::process::Signal;
 
 use super::load::{Heard, Load, QUEUES, check, now, until_more_copied};
-use super::work::{Work, send_request};
+use super::mixed_workload::{Work, send_request};
 use super::{WAIT, log};
 use crate::broker_process::{Wire, broker_command};
 

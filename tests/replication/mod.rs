@@ -1,17 +1,17 @@
 //! Replication between broker processes that are killed and replaced.
 
-mod deployed;
+mod deployed_filters;
 pub(crate) mod elections;
 mod failover;
 mod kills;
 pub(crate) mod load;
 pub(crate) mod mistakes;
+mod mixed_workload;
 mod partitions;
 mod quick_failover;
 mod receiving;
 mod tls;
 mod upgrade;
-mod work;
 
 use std::path::Path;
 use std::time::Duration;

@@ -12,8 +12,8 @@ use minimq_testkit::{Keys, Program};
 use super::WAIT;
 use super::elections::{in_sync, master_of, name_servers};
 use super::load::{Heard, Load, QUEUES, check};
+use super::mixed_workload::{Work, send_request};
 use super::receiving::Receivers;
-use super::work::{Work, send_request};
 use crate::broker_process::Wire;
 
 const TODAY: &str = env!("CARGO_BIN_EXE_mqbroker");

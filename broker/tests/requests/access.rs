@@ -273,7 +273,7 @@ async fn requests_that_change_settings_for_all_clients_need_an_admin() {
         assert_eq!(answer.code, 0, "{code}: {}", answer.remark());
     }
     // Every code there is: by a plain account the admins' ones are refused, the others for other reasons only.
-    let codes = super::answers::SERVED.iter().map(|(code, _)| *code);
+    let codes = super::absurd_fields::SERVED.iter().map(|(code, _)| *code);
     for code in codes.chain([request::END_TRANSACTION]) {
         let answer = broker.call(user(Command::request(code))).await;
         let refused = answer.remark().contains("Need admin permission");

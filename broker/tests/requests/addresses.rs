@@ -11,7 +11,7 @@ use minimq_test_servers::name_server;
 use minimq_testkit::wait::until_async;
 use minimq_testkit::{Keys, ports};
 
-use super::copies::SLAVE;
+use super::replication::SLAVE;
 use super::support::{Harness, TIMEOUT};
 
 pub(super) async fn configure(broker: &Harness, text: &str) -> Command {

@@ -14,9 +14,9 @@ use minimq_protocol::message_id::OffsetId;
 use minimq_protocol::{Command, MessageView};
 use minimq_testkit::wait::until_async;
 
-use super::copies::{FILES, end};
 use super::journal::{commit, done, send_back, set_group};
 use super::receiving::{batch, pop};
+use super::replication::{FILES, end};
 use super::rights;
 use super::support::{Harness, pull_request, records};
 use super::timers::{Time, clean, fill};

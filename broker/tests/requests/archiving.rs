@@ -1,14 +1,14 @@
 //! Topics that outlive the log are copied to the archive, and nothing is deleted before that.
 
+pub(super) mod adoption;
 mod clocks;
-mod grace;
+mod grace_period;
 mod holes;
-mod kept_times;
 mod members;
 mod outages;
-pub(super) mod owners;
 mod restores;
-mod times;
+mod retention_times;
+mod shortened_retention;
 
 use std::ops::Range;
 use std::time::Duration;
@@ -20,9 +20,9 @@ use minimq_protocol::code::{request, response};
 use minimq_protocol::header::TRANSACTION_COMMIT;
 use minimq_testkit::wait::until_async;
 
-use super::copies::{FILES, end};
+use super::damaged_queues::{SHORT_FILES, with_damaged_entry};
 use super::journal::{delete_topic, done, newest};
-use super::rebuilding::{SHORT_FILES, with_damaged_entry};
+use super::replication::{FILES, end};
 use super::support::{Harness, records};
 use super::timers::{Time, clean, fill};
 use super::transactions;

@@ -1,9 +1,9 @@
 //! Broker sets that follow a catalog. Each broker has its own way to it, which a test can cut.
 
+mod catch_up;
 mod changes;
-mod marks;
-mod standing;
-mod waits;
+mod membership;
+mod tombstones;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};

@@ -9,10 +9,10 @@ use minimq_protocol::name::JOURNAL_TOPIC;
 use minimq_testkit::Keys;
 use minimq_testkit::wait::until_async;
 
-use super::copies::{FILES, NameServer, SLAVE, has_all};
 use super::damaged_messages::{damaged_parts, overwrite, until_restarted};
 use super::journal::newest;
 use super::promotion::{elect, texts};
+use super::replication::{FILES, NameServer, SLAVE, has_all};
 use super::support::Harness;
 use super::timers::fill;
 

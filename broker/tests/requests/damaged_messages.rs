@@ -15,12 +15,12 @@ use minimq_test_servers::LocalCluster;
 use minimq_testkit::wait::until_async;
 
 use super::addresses::{configure, trouble};
-use super::copies::{FILES, SLAVE, end, has_all};
 use super::in_sync::in_sync;
 use super::journal::newest;
 use super::promotion::{elect, texts};
 use super::queries::found;
 use super::receiving::pop;
+use super::replication::{FILES, SLAVE, end, has_all};
 use super::support::{Harness, TIMEOUT, records};
 use super::timers::{Time, fill};
 
@@ -705,7 +705,7 @@ async fn a_damaged_message_of_a_lone_broker_counts_as_lost_for_its_reader() {
     for _ in 0..2 {
         assert_eq!(texts(&broker, "T").await, ["first", "third"]);
     }
-    assert_eq!(super::losses::lost(&broker, "G").await, 1);
+    assert_eq!(super::lost_messages::lost(&broker, "G").await, 1);
     broker.stop().await;
 }
 

@@ -8,7 +8,7 @@ use minimq_protocol::code::request;
 use minimq_protocol::header::ranges_of;
 use minimq_testkit::wait::until_async;
 
-use super::copies::FILES;
+use super::replication::FILES;
 use super::support::{Harness, send_request};
 
 const DEAD: &str = "%DLQ%G";

@@ -18,9 +18,9 @@ use minimq_protocol::refusal::RefusalKind;
 use minimq_store::io::{Operation, SimulatedDisk};
 use minimq_testkit::wait::until_async;
 
-use super::copies::{NameServer, SLAVE, end, has_all};
 use super::in_sync::{Slave, in_sync};
 use super::promotion::{elect, texts};
+use super::replication::{NameServer, SLAVE, end, has_all};
 use super::support::{Harness, TIMEOUT, new_client, send_request};
 use super::timers::{RETENTION, Time, clean, fill, recall};
 use super::transactions;

@@ -3,7 +3,7 @@
 use minimq_protocol::body::DelayOffsetWrapper;
 use minimq_testkit::wait::until_async;
 
-use super::copies::end;
+use super::replication::end;
 use super::support::Harness;
 
 const SETTINGS: [&str; 3] = [

@@ -12,9 +12,9 @@ use minimq_testkit::wait::{Within, until_async};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use super::copies::{FILES, NameServer, SLAVE, end, has_all};
 use super::damaged_messages::until_restarted;
 use super::in_sync::in_sync;
+use super::replication::{FILES, NameServer, SLAVE, end, has_all};
 use super::support::{Harness, TIMEOUT, send_request, signed};
 
 /// Waits until the slave reports an error that contains these words.

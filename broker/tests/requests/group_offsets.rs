@@ -7,8 +7,8 @@ use minimq_protocol::{Command, Language};
 use minimq_test_servers::LocalCluster;
 use minimq_testkit::wait::until_async;
 
-use super::floors::purge;
 use super::journal::{delete_topic, done};
+use super::low_watermarks::purge;
 use super::support::wire::{Consumer, Pull, Send, Wire, number, ok};
 use super::support::{Harness, START_MS, manual_time};
 

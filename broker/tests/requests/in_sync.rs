@@ -7,7 +7,7 @@ use minimq_testkit::wait::until_async;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use super::copies::{NameServer, SLAVE, end, has_all};
+use super::replication::{NameServer, SLAVE, end, has_all};
 use super::support::{Harness, TIMEOUT, send_request};
 
 /// A frame with its checksums.

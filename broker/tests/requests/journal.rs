@@ -14,9 +14,9 @@ use minimq_protocol::{Command, crc};
 use minimq_store::io::SimulatedDisk;
 use minimq_testkit::wait::until_async;
 
-use super::copies::{FILES, NameServer, SLAVE, end};
 use super::promotion::texts;
 use super::receiving::{batch, pop};
+use super::replication::{FILES, NameServer, SLAVE, end};
 use super::support::{Harness, let_pass, send_request};
 use super::transactions::{self, GROUP, TX, half};
 

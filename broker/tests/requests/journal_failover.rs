@@ -14,12 +14,12 @@ use minimq_testkit::wait::until_async;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use super::copies::{NameServer, SLAVE, end, has_all};
 use super::in_sync::{Slave, in_sync};
 use super::journal::{
     commit, delete_topic, done, gets_lock, lock, newest, query_offset, send_back, set_group,
 };
 use super::promotion::{elect, texts};
+use super::replication::{NameServer, SLAVE, end, has_all};
 use super::support::{Harness, TIMEOUT, new_client, pull_request, records, send_request};
 use super::transactions::{self, GROUP, TX, half};
 

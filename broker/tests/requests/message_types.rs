@@ -4,7 +4,7 @@ use minimq_protocol::batch::BatchRecord;
 use minimq_protocol::code::{request, response};
 
 use super::journal::done;
-use super::newer_tools::topic_with;
+use super::rocketmq5_admin::topic_with;
 use super::support::{Harness, send_request, send_request_with};
 
 const MESSAGES: [(&str, &[(&str, &str)]); 6] = [

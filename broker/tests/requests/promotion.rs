@@ -13,8 +13,8 @@ use minimq_protocol::refusal::FORWARDED;
 use minimq_testkit::wait::until_async;
 use tokio::net::{TcpListener, TcpStream};
 
-use super::copies::{NameServer, SLAVE, end, has_all};
 use super::in_sync::{Slave, in_sync};
+use super::replication::{NameServer, SLAVE, end, has_all};
 use super::rights::HALF;
 use super::support::{Harness, send_request, signed};
 use super::transactions::Half;

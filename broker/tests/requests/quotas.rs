@@ -15,10 +15,10 @@ use minimq_protocol::refusal::{FORWARDED, RefusalKind};
 use minimq_testkit::wait::until_async;
 use tokio::time::Instant;
 
-use super::copies::{NameServer, SLAVE};
 use super::in_sync::in_sync;
 use super::journal::{commit, done, newest, send_back};
 use super::receiving::{batch, pop};
+use super::replication::{NameServer, SLAVE};
 use super::rights::HALF;
 use super::support::{
     Harness, TIMEOUT, let_pass, pull_request, records, send_request, send_request_with, signed,

@@ -15,8 +15,8 @@ use minimq_protocol::internal::QUEUE_ENDS_FIELD;
 use minimq_protocol::message::MessageView;
 use minimq_testkit::wait::until_async;
 
-use super::copies::end;
 use super::journal::{commit, delete_topic, done, send_back, set_group};
+use super::replication::end;
 use super::support::{Harness, consumer, new_client, records, send_request};
 use super::timers::{RETENTION, Time, clean, fill};
 

@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
-use super::copies::{NameServer, SLAVE, end, has_all};
+use super::replication::{NameServer, SLAVE, end, has_all};
 use super::support::{Harness, send_request};
 
 async fn status(broker: &Harness) -> HaRuntimeInfo {

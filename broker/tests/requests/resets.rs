@@ -4,9 +4,9 @@ use minimq_protocol::Command;
 use minimq_protocol::body::{ResetOffsetBody, TopicStatsTable};
 use minimq_protocol::code::request;
 
-use super::costs::refused;
 use super::journal::{commit, done};
 use super::receiving::pop;
+use super::resource_limits::refused;
 use super::retries::queues;
 use super::support::{Harness, records, send_request};
 

@@ -2,9 +2,9 @@
 
 use minimq_protocol::body::LockBatchResponseBody;
 
-use super::archiving::owners::backup_of;
+use super::archiving::adoption::backup_of;
 use super::journal::{commit, done, lock};
-use super::newer_tools::topic_with;
+use super::rocketmq5_admin::topic_with;
 use super::support::Harness;
 use super::timers::{DAY, Time};
 

@@ -174,7 +174,7 @@ async fn an_account_without_rights_gets_nothing_from_any_code() {
     broker.register_consumer("G", "T", ("TAG", "*"), 1).await;
     bob.ok(locking(LOCK_BATCH_MQ, "G", BOBS)).await;
     // A test in that file shows that these are all other codes that the broker serves.
-    let others = super::right_fields::right(&broker).await.into_iter();
+    let others = super::valid_fields::right(&broker).await.into_iter();
     let rollback = end(&bob.send(BOBS, &HALF).await, "PG", TRANSACTION_ROLLBACK);
     for request in [rollback]
         .into_iter()

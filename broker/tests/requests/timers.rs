@@ -14,10 +14,10 @@ use minimq_protocol::timer::RecallHandle;
 use minimq_store::io::{Disk, Operation, SimulatedDisk};
 use minimq_testkit::wait::until_async;
 
-use super::copies::{FILES, NameServer, SLAVE, end, has_all};
 use super::in_sync::in_sync;
 use super::journal::{delete_topic, done};
 use super::promotion::{elect, texts};
+use super::replication::{FILES, NameServer, SLAVE, end, has_all};
 use super::support::{Harness, records, send_request, send_request_with};
 
 pub(super) const DAY: i64 = 86_400_000;

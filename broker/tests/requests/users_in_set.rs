@@ -15,8 +15,8 @@ use minimq_protocol::header::{REVEAL_PASSWORDS, ReportMemberRequest, ReportMembe
 use minimq_remoting::{Answers, Connection, Server, ServerConfig, Service};
 use minimq_testkit::wait::until_async;
 
-use super::copies::{NameServer, SLAVE, end, has_all};
 use super::in_sync::{Slave, in_sync};
+use super::replication::{NameServer, SLAVE, end, has_all};
 use super::support::{Harness, signed};
 use super::users::{KEYS, about_app, allow, expect, new_user, send, user};
 

@@ -2,12 +2,12 @@
 
 mod broadcast;
 mod drain;
-mod fitness;
 mod load;
 mod lost_sets;
 mod order;
 mod resize;
-mod risks;
+mod risky_changes;
+mod set_requirements;
 
 use minimq_protocol::body::TopicRouteData;
 use minimq_protocol::code::{request, response};

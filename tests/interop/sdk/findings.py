@@ -1,6 +1,6 @@
 """A table of tests: what does `mqadmin cluster health` say of a stock consumer? Its rows are clients, and its columns their states.
 
-`tests/mqadmin/findings.rs` has the row of our own client.
+`tests/mqadmin/health_findings.rs` has the row of our own client.
 """
 
 import json

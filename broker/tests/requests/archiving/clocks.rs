@@ -3,11 +3,11 @@
 use minimq_protocol::header::TROUBLE;
 use minimq_protocol::name::JOURNAL_TOPIC;
 
-use super::super::copies::{NameServer, SLAVE};
 use super::super::promotion::elect;
+use super::super::replication::{NameServer, SLAVE};
 use super::super::timers::DAY;
+use super::adoption::backup_of;
 use super::members::until_copied;
-use super::owners::backup_of;
 use super::*;
 
 const YEARS: i64 = 730 * DAY;

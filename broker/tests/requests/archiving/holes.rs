@@ -5,7 +5,7 @@ use minimq_broker::internal::repair_journal;
 use minimq_common::temporary::TemporaryFolder;
 
 use super::super::support::send_request;
-use super::owners::adopt;
+use super::adoption::adopt;
 use super::restores::restored;
 use super::*;
 

@@ -2,8 +2,8 @@
 
 use minimq_archive::Condition;
 
-use super::super::copies::{NameServer, SLAVE};
 use super::super::promotion::elect;
+use super::super::replication::{NameServer, SLAVE};
 use super::*;
 
 pub(super) async fn until_copied(slave: &Harness, master: &Harness) {

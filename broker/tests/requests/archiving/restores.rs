@@ -4,9 +4,9 @@ use minimq_archive::{Condition, QueueRange, TopicManifest};
 use minimq_broker::internal::restore_archive;
 use minimq_common::temporary::TemporaryFolder;
 
-use super::super::copies::{NameServer, SLAVE};
 use super::super::promotion::elect;
-use super::owners::{adopt, backup_of};
+use super::super::replication::{NameServer, SLAVE};
+use super::adoption::{adopt, backup_of};
 use super::*;
 
 /// Returns what the command prints.

@@ -1,7 +1,7 @@
 //! The dead letters of groups that receive.
 
 use super::*;
-use crate::requests::copies::FILES;
+use crate::requests::replication::FILES;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replayed_letter_comes_again_and_may_become_a_new_one() {

@@ -2,7 +2,7 @@
 
 use minimq_protocol::properties::name::PRIORITY;
 
-use super::super::newer_tools::topic_with;
+use super::super::rocketmq5_admin::topic_with;
 use super::*;
 
 impl Scene {

@@ -9,9 +9,9 @@ use minimq_protocol::name;
 use minimq_store::io::{Disk, SimulatedDisk};
 use minimq_testkit::wait::until_async;
 
-use super::copies::{NameServer, SLAVE, end, has_all};
 use super::journal::{delete_topic, done};
 use super::promotion::{elect, texts};
+use super::replication::{NameServer, SLAVE, end, has_all};
 use super::support::{Harness, send_request};
 use super::timers::{DAY, RETENTION, Time, clean, fill};
 use super::transactions::{self, GROUP, Half, TX, half, max};

@@ -3,7 +3,7 @@
 use minimq_client::{Client, Filter};
 use serde_json::{Value, json};
 
-use super::service::{Fault, Service, dead_letters, fill};
+use super::failing_consumer::{Fault, Service, dead_letters, fill};
 use super::support::{Lab, WAIT, commit, runtime};
 
 /// Queue 0 of both brokers and queue 1 of `broker-a` have a bad message.

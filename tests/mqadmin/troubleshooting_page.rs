@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use super::service::{Fault, Service, dead_letters, fill};
+use super::failing_consumer::{Fault, Service, dead_letters, fill};
 use super::support::{Lab, WAIT, finish};
 use crate::readme::{blocks, page};
 

@@ -16,9 +16,9 @@ use minimq_testkit::Keys;
 use minimq_testkit::wait::until_async;
 use serde_json::json;
 
-use super::copies::{FILES, NameServer, SLAVE, has_all};
 use super::journal::{commit, delete_topic, done, gets_lock};
 use super::promotion::{elect, texts};
+use super::replication::{FILES, NameServer, SLAVE, has_all};
 use super::support::{Harness, consumer};
 
 const NO_SPACE: i32 = 28;

@@ -1,7 +1,7 @@
 //! A broker catches up before it serves, and before it drops messages.
 
-use super::super::copies::{FILES, SLAVE, end};
 use super::super::promotion::elect;
+use super::super::replication::{FILES, SLAVE, end};
 use super::super::timers::{clean, fill};
 use super::*;
 

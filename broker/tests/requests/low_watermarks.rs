@@ -11,12 +11,12 @@ use minimq_protocol::{Command, MessageView, name};
 use minimq_store::io::{Disk, SimulatedDisk};
 use minimq_testkit::wait::until_async;
 
-use super::copies::{FILES, NameServer, SLAVE, end};
 use super::journal::{commit, delete_topic, done, newest, send_back};
-use super::newer_tools::topic_with;
 use super::promotion::elect;
 use super::receiving::pop;
+use super::replication::{FILES, NameServer, SLAVE, end};
 use super::rights::{self, BOBS, HALF, by_key, by_offset};
+use super::rocketmq5_admin::topic_with;
 use super::support::{Harness, records, send_request};
 use super::timers::{DAY, RETENTION, Time, clean, fill};
 use super::transactions::{self, Half};

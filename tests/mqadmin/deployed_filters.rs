@@ -13,9 +13,9 @@ use minimq_protocol::sys_flag::pull::SUBSCRIPTION;
 use minimq_remoting::{Credentials, RequestSigner};
 use serde_json::json;
 
+use super::failing_consumer::dead_letters;
 use super::filter_scene::{A, Scene};
 use super::filters::{TALKATIVE, modulo};
-use super::service::dead_letters;
 use super::support::{Lab, WAIT, runtime};
 use crate::broker_process::Wire;
 

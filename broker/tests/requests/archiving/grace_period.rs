@@ -3,7 +3,7 @@
 use minimq_archive::Condition;
 use minimq_protocol::body::ArchiveRecovery;
 
-use super::super::copies::{NameServer, SLAVE};
+use super::super::replication::{NameServer, SLAVE};
 use super::*;
 
 const DAY: &str = "archiveGraceMillis=86400000";

@@ -6,9 +6,9 @@ use minimq_protocol::name::TRANS_OP_HALF_TOPIC;
 use minimq_store::QueueOffset;
 use minimq_testkit::wait::until_async;
 
-use super::copies::{FILES, NameServer, SLAVE, end};
 use super::journal::{commit, delete_topic, done};
 use super::promotion::elect;
+use super::replication::{FILES, NameServer, SLAVE, end};
 use super::support::Harness;
 use super::timers::{clean, fill};
 

@@ -11,7 +11,7 @@ use prost::Message as _;
 use super::receiving::{attempt, waiting};
 use super::sdk::*;
 use super::{WAIT, cluster, start};
-use crate::mqadmin::service::dead_letters;
+use crate::mqadmin::failing_consumer::dead_letters;
 use crate::mqadmin::support::Lab;
 
 fn another_proxy(lab: &Lab) -> Running {

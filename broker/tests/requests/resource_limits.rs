@@ -9,10 +9,10 @@ use minimq_protocol::code::{request, response};
 use minimq_protocol::sys_flag::pull as pull_flag;
 use minimq_testkit::wait::until_async;
 
-use super::copies::{NameServer, SLAVE, end, has_all};
 use super::journal::done;
 use super::promotion::elect;
 use super::receiving::{ack, pop};
+use super::replication::{NameServer, SLAVE, end, has_all};
 use super::support::{
     Harness, TIMEOUT, consumer, pull_request, records, send_request, send_request_with,
 };

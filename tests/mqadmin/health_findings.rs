@@ -5,7 +5,7 @@ use std::time::Duration;
 use minimq_client::{Client, Delivery, Outcome, StartFrom};
 use serde_json::{Value, json};
 
-use super::service::fill;
+use super::failing_consumer::fill;
 use super::support::{Lab, Run, WAIT, commit, runtime};
 use super::users::with_users;
 
@@ -225,8 +225,12 @@ fn abandoned_groups_are_counted_listed_and_deleted_together() {
         json!({ "groups": ["cache-0", "cache-1"] })
     );
     lab.ok("group pause cache-2");
-    let _member =
-        super::service::Service::start(&lab, "cache-3", "Prices", super::service::Fault::Hangs);
+    let _member = super::failing_consumer::Service::start(
+        &lab,
+        "cache-3",
+        "Prices",
+        super::failing_consumer::Fault::Hangs,
+    );
     assert_eq!(lab.verb_json("group list --idle 1h"), json!([]));
     assert_eq!(
         lab.verb_json("group delete --idle 1h"),

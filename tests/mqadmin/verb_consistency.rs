@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::service::{Fault, Service, dead_letters, fill};
+use super::failing_consumer::{Fault, Service, dead_letters, fill};
 use super::support::{Lab, WAIT, bare, runtime};
 use super::terminal::on_terminal;
 use super::users::with_users;

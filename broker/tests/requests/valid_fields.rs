@@ -11,7 +11,7 @@ use minimq_protocol::header::SendMessageResponse;
 use minimq_protocol::message_id::OffsetId;
 use minimq_testkit::wait::until_async;
 
-use super::answers::SERVED;
+use super::absurd_fields::SERVED;
 use super::support::{Harness, consumer, pull_request, send_request_with};
 
 fn with(code: i32, fields: &[(&str, &str)]) -> Command {

@@ -5,11 +5,11 @@ use minimq_protocol::code::response;
 use minimq_store::internal::{confirmed, log_losses};
 use minimq_testkit::wait::until_async;
 
-use super::copies::{FILES, NameServer, SLAVE, end, has_all};
 use super::damaged_messages::until_restarted;
 use super::epochs::trouble;
 use super::in_sync::in_sync;
 use super::promotion::elect;
+use super::replication::{FILES, NameServer, SLAVE, end, has_all};
 use super::support::{Harness, send_request};
 
 /// The stores after a crash of both brokers. Only the slave's has the second of two confirmed messages.

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::browser::Browser;
 use super::scene::{Console, HOSTILE, form};
-use crate::mqadmin::service::bury;
+use crate::mqadmin::failing_consumer::bury;
 
 const LETTERS: &str = "/dead-letters?group=billing";
 

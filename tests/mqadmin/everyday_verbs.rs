@@ -3,7 +3,7 @@
 use minimq::Role;
 use serde_json::{Value, json};
 
-use super::service::{Fault, Service, dead_letters, fill};
+use super::failing_consumer::{Fault, Service, dead_letters, fill};
 use super::support::{Lab, WAIT, bare, runtime};
 use super::terminal::on_terminal;
 use super::users::with_users;

@@ -2,7 +2,7 @@
 
 use minimq_client::StartFrom;
 
-use super::deployed::DIVISIBLE;
+use super::deployed_filters::DIVISIBLE;
 use super::filter_scene::{A, Scene};
 use super::support::WAIT;
 

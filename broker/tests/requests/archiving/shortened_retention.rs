@@ -2,13 +2,13 @@
 
 use minimq_common::temporary::TemporaryFolder;
 
-use super::super::copies::{NameServer, SLAVE};
 use super::super::journal::{commit, set_group};
 use super::super::promotion::elect;
 use super::super::receiving::pop;
+use super::super::replication::{NameServer, SLAVE};
+use super::adoption::backup_of;
 use super::clocks::{expiry_round, is_a_log_file_due};
 use super::members::until_copied;
-use super::owners::backup_of;
 use super::restores::restored;
 use super::*;
 

@@ -5,8 +5,8 @@ use minimq_protocol::body::MessageModel;
 use minimq_protocol::code::request;
 use minimq_protocol::internal::LOST_MESSAGES;
 
-use super::floors::{lag, purge};
 use super::journal::{commit, done};
+use super::low_watermarks::{lag, purge};
 use super::receiving::pop;
 use super::support::{Harness, WITH_METRICS, consumer, new_client, pull_request, records};
 use super::timers::{DAY, RETENTION, Time, clean, fill};

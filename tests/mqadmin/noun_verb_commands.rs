@@ -4,7 +4,7 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-use super::service::{Fault, Service};
+use super::failing_consumer::{Fault, Service};
 use super::support::{Lab, WAIT, bare, finish, register_ghost_in};
 use super::users::with_users;
 

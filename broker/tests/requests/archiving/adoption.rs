@@ -7,8 +7,8 @@ use minimq_protocol::message::{SEAL_LEN, split_records};
 use minimq_protocol::name::JOURNAL_TOPIC;
 use minimq_store::backup::{Restoring, catalogue};
 
-use super::super::copies::{NameServer, SLAVE};
 use super::super::promotion::elect;
+use super::super::replication::{NameServer, SLAVE};
 use super::*;
 
 fn adopt_request() -> Command {

@@ -14,9 +14,9 @@ use minimq_protocol::json::Flavour;
 use minimq_remoting::{Answers, Connection, Server, ServerConfig, Service};
 use serde_json::{Value, json};
 
-use super::copies::{NameServer, SLAVE, has_all};
 use super::journal::{delete_topic, done, set_group};
 use super::promotion::elect;
+use super::replication::{NameServer, SLAVE, has_all};
 use super::support::Harness;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
