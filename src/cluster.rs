@@ -192,7 +192,6 @@ impl ClusterBuilder {
         Ok(Security::of(&self.first_broker_config()?))
     }
 
-    /// The settings that apply to every role, and then a role's own.
     fn settings_with<'s>(
         &'s self,
         role_settings: &'s Settings,
@@ -221,7 +220,6 @@ struct Addresses {
     metrics: Vec<String>,
 }
 
-/// The cluster's thread: starts the roles, executes commands until their channel is closed, and stops the roles.
 fn run(
     builder: &ClusterBuilder,
     folder: &Path,

@@ -84,7 +84,6 @@ impl DataFolder {
         Ok(folder)
     }
 
-    /// Whether no cluster has used this folder before.
     pub(crate) fn is_new(&self) -> bool {
         self.is_new
     }

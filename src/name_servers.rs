@@ -51,7 +51,6 @@ pub(crate) fn server_folder(folder: &Path, index: usize) -> PathBuf {
     }
 }
 
-/// How many name servers have a Raft log below `folder`.
 pub(crate) fn count_raft_members(folder: &Path) -> usize {
     (0..)
         .take_while(|index| server_folder(folder, *index).join(RAFT_FOLDER).exists())

@@ -27,7 +27,6 @@ pub(crate) struct Security {
     /// The `tls.*` keys that were set explicitly. All servers must use the same values.
     pub(crate) tls: Settings,
     pub(crate) has_access_control: bool,
-    /// The credentials with which the brokers sign their own requests.
     pub(crate) account: Option<Credentials>,
     /// The name servers' access control settings. Empty if they run without access control.
     pub(crate) name_server_settings: Settings,

@@ -146,7 +146,6 @@ pub(crate) fn produce(
     }
 }
 
-/// Pulls all messages.
 pub(crate) fn pull_all(broker: &Program) -> Messages {
     let mut wire = Wire::connect(&broker.address).unwrap();
     let mut found = Messages::new();

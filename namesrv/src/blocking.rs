@@ -9,7 +9,7 @@ thread_local! {
     pub(crate) static RUNS_INLINE: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Runs `work` on tokio's blocking pool. Fails if it panics, or the runtime shuts down.
+/// Fails if `work` panics, or the runtime shuts down.
 pub(crate) async fn in_thread<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, JoinError> {

@@ -17,7 +17,6 @@ use crate::key_values::{Settings, setting};
 use crate::ports::Ports;
 
 pub(super) struct BrokerPlan<'a> {
-    /// The cluster's data folder.
     pub(super) folder: &'a Path,
     /// The broker's position in the cluster: masters come first, then the first slave of each, and so on.
     pub(super) index: usize,
@@ -70,7 +69,6 @@ impl ClusterBuilder {
         Ok(sources.load(access)?)
     }
 
-    /// The address that clients use.
     pub(super) fn advertised_host(&self) -> IpAddr {
         match self.host.is_unspecified() {
             true => own_ip(),

@@ -54,7 +54,6 @@ pub(super) async fn wait_for_catch_up(brokers: impl IntoIterator<Item = &Running
 }
 
 impl ClusterBuilder {
-    /// Sets the name servers up for a catalog, if this start or an earlier one has asked for it.
     pub(super) fn prepare_catalog(
         &mut self,
         data: &DataFolder,

@@ -34,13 +34,10 @@ pub(super) struct Roles {
     /// advertised addresses are not reachable from here.
     name_server_ports: Vec<Arc<LocalServer>>,
     uses_elections: bool,
-    /// Masters and slaves.
     pub(super) brokers: Vec<Slot<Running>>,
-    /// How the proxy reaches the brokers in this process.
     local_brokers: LocalBrokers,
     /// The host by which clients reach each broker.
     broker_hosts: Vec<String>,
-    /// The access control settings for each broker's filter servers.
     filter_settings: Vec<Settings>,
     /// The indexes in `brokers` of the masters when the cluster had started, in the order of their names.
     pub(super) masters: Vec<usize>,
@@ -56,7 +53,6 @@ impl Roles {
         self.brokers.iter().filter_map(Slot::running)
     }
 
-    /// The list of name servers for clients, with this host address.
     fn name_servers_at(&self, host: IpAddr) -> String {
         let ports = self.name_servers.iter().map(|slot| slot.address().port());
         let all: Vec<_> = ports
@@ -169,7 +165,7 @@ impl Roles {
         }
     }
 
-    /// Stops all roles. Fails if a broker's store did not close cleanly.
+    /// Fails if a broker's store did not close cleanly.
     pub(super) async fn stop(self) -> Result<(), String> {
         if let Some(proxy) = self.proxy.and_then(Slot::into_running) {
             proxy.stop().await;

@@ -28,7 +28,6 @@ pub(super) struct Certificate<'s> {
 }
 
 impl<'s> Certificate<'s> {
-    /// Writes all derived files.
     pub(super) fn install(settings: &'s Settings<'s>) -> Result<Self, KeyError> {
         let mut certificate = Self {
             settings,

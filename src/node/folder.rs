@@ -188,12 +188,10 @@ impl NodeFolder {
         &self.path
     }
 
-    /// The broker's `storePathRootDir`.
     pub(super) fn store(&self) -> PathBuf {
         self.path.join(&self.set)
     }
 
-    /// The folder of `users.json`.
     pub(super) fn users_folder(&self) -> PathBuf {
         self.store().join("config")
     }

@@ -73,7 +73,6 @@ impl Generation {
         })
     }
 
-    /// The account name under which servers sign requests with this generation's secret.
     pub(super) fn account(&self) -> String {
         format!("node-{}", self.id)
     }
@@ -153,7 +152,6 @@ pub(super) struct ClusterKey {
 }
 
 impl ClusterKey {
-    /// Reads the key, and warns if the file is world-readable.
     pub(super) fn read_for_node(path: &Path) -> Result<Self, KeyError> {
         let key = Self::read(path)?;
         if std::fs::metadata(path).is_ok_and(|file| file.permissions().mode() & 0o004 != 0) {

@@ -39,7 +39,6 @@ use readiness::ReadinessMonitor;
 use roles::Roles;
 use settings::Settings;
 
-/// Runs a node until it gets a signal, or creates or rotates a key file.
 pub(crate) fn run(command: &NodeCommand) -> Result<(), String> {
     if let Some(NodeAction::Key { file, rotate }) = &command.action {
         let done = match rotate {
@@ -110,7 +109,6 @@ async fn serve(options: &Options) -> Result<(), String> {
     served.and(stopped)
 }
 
-/// Restarts the roles that ask for it, until a signal comes or the node cannot go on.
 async fn keep_running(
     roles: &mut Roles<'_>,
     readiness: &mut ReadinessMonitor<'_>,

@@ -135,7 +135,6 @@ impl Options {
         Ok(())
     }
 
-    /// The keys of `--set` and `--advertise`, with their values.
     pub(super) fn settings(&self) -> impl Iterator<Item = (&str, &str)> {
         let advertised = self
             .advertise
@@ -147,7 +146,6 @@ impl Options {
             .chain(advertised)
     }
 
-    /// The last value that `--set` gives this key.
     pub(super) fn setting(&self, key: &str) -> Option<&str> {
         self.settings()
             .filter(|(name, _)| *name == key)

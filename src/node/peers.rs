@@ -147,7 +147,6 @@ pub(super) struct NodeTopology {
     pub(super) slot: usize,
     /// The nodes of `--join`. `None` if this node belongs to the first set.
     first_set_peers: Option<Vec<Peer>>,
-    /// The `brokerName` of its set.
     pub(super) set: String,
     pub(super) listen: IpAddr,
     /// The addresses to which `--peers` and `--join` resolved at startup.
@@ -245,7 +244,6 @@ impl NodeTopology {
         self.first_set_peers.as_ref().unwrap_or(&self.peers)
     }
 
-    /// The name servers' addresses, separated by `;`.
     pub(super) fn name_server_list(&self) -> String {
         Vec::from_iter(self.name_servers().iter().map(Peer::address)).join(";")
     }

@@ -78,8 +78,6 @@ impl<'s> ReadinessMonitor<'s> {
         }
     }
 
-    /// One check: publishes the node's problems, and runs the setup steps that are due. Until the node is first ready,
-    /// also prints why it is not.
     async fn check_once(&mut self, roles: &Roles<'_>, broker: &Running) {
         let member = membership(broker);
         let mut member_problems = self.membership_problems(roles, &member);
@@ -132,7 +130,6 @@ impl<'s> ReadinessMonitor<'s> {
             no_vote.map(|why| format!("this node has no vote: {why}")),
         );
         let set = &self.settings.topology.set;
-        // `has_machine_fault`: the broker has detected a problem with its disk or its network.
         let not_in_sync = if member.has_machine_fault && !(member.has_role && member.is_in_sync) {
             Some(format!("this node is out of the in-sync set of {set}"))
         } else if !member.has_role {

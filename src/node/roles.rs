@@ -59,7 +59,6 @@ fn not_ready(reason: &str) -> ProblemList {
     problems
 }
 
-/// The role that has requested its own restart.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Restart {
     NameServer,
@@ -76,7 +75,6 @@ pub(super) struct Roles<'s> {
     filter_server: Option<filter_servers::Running>,
     proxy: Option<proxy::Running>,
     local_brokers: LocalBrokers,
-    /// Whether the node has lost touch with the rest of its set.
     pub(super) is_cut_off: Cell<bool>,
     /// What keeps the node from being ready. The health endpoints of the broker and the name server report these
     /// problems too.
@@ -187,7 +185,6 @@ impl<'s> Roles<'s> {
         }
     }
 
-    /// Waits briefly until the broker knows its filter server.
     pub(super) async fn wait_for_filter_server(&self) {
         if let Some(filter_server) = &self.filter_server {
             let _ = tokio::time::timeout(REGISTRATION_TIMEOUT, filter_server.registered()).await;

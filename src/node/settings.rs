@@ -46,7 +46,6 @@ impl Settings<'_> {
         self.key.as_ref().map(|key| key.active.credentials())
     }
 
-    /// Where the other roles of this node reach its broker.
     pub(super) fn local_broker_address(&self) -> SocketAddr {
         SocketAddr::new(
             internal_ip(self.topology.listen),

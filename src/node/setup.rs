@@ -178,7 +178,6 @@ impl<'s> Setup<'s> {
     }
 }
 
-/// A client of the cluster that signs as this node.
 pub(super) async fn connect(settings: &Settings<'_>) -> minimq_client::Result<Client> {
     let mut builder = builder_inside_server()
         .name_servers(settings.topology.name_server_list())

@@ -8,7 +8,6 @@ use super::support::{Lab, WAIT, finish, runtime, tool};
 /// A module that runs forever.
 const ENDLESS: &str = "(module (memory (export \"memory\") 1) (func (export \"minimq_filter_abi_1\")) (func (export \"filter\") (result i32) (loop $on (br $on)) (i32.const 1)))";
 
-/// The first finding of this kind.
 fn finding(lab: &Lab, kind: &str) -> Option<Value> {
     // The status is 4 if a member joins or leaves during the diagnosis.
     let run = lab.line("clusterDiagnose -o json");

@@ -130,7 +130,6 @@ impl Peer {
         self.call(broker.request())
     }
 
-    /// The answer to a route request.
     pub(crate) fn route_answer(&mut self, topic: &str) -> Command {
         let header = GetRouteInfoRequest {
             topic,

@@ -121,7 +121,6 @@ impl ArchiveAudit {
         self.folder() + &segment.name(topic)
     }
 
-    /// Returns a topic's segments, parsed from the names of the stored objects.
     pub(super) fn segments_of(&self, topic: &str) -> Vec<Segment> {
         let segment_of = |name: &String| {
             let (entry_topic, segment) = Segment::of_name(name.strip_prefix(&self.folder())?)?;
@@ -166,8 +165,6 @@ pub(super) fn inject_random_fault(set: &mut SimulatedSet) {
     set.log_event(format!("the archive is {condition:?}"));
 }
 
-/// Waits until all messages are archived and all unneeded objects are deleted, and verifies the remaining objects.
-/// Panics on timeout.
 pub(super) fn settle_and_verify(world: &mut World, set: usize) {
     let audit = world.sets[set].archive.clone();
     if !audit.get().is_used {

@@ -24,7 +24,6 @@ use super::tables::{assert_same, render_tables};
 
 #[derive(Default)]
 pub(super) struct Audit {
-    /// The log offset up to which records have been audited.
     position: i64,
     /// The offset range and bytes of the last audited record. Every later master must have the same record.
     last_record: Option<(Range<i64>, Vec<u8>)>,
@@ -36,7 +35,6 @@ pub(super) struct Audit {
     low_watermarks: LowWatermarkAudit,
     /// How often each message, by number, was stored in its destination topic.
     arrivals: BTreeMap<usize, usize>,
-    /// Each message's last dead letter in a group.
     dead_letters: BTreeMap<(&'static str, usize), DeadLetter>,
 }
 

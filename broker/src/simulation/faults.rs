@@ -127,7 +127,6 @@ pub(super) fn kill(set: &mut SimulatedSet) {
     }
 }
 
-/// Kills a name server that has its own machine, or cuts its power. Half of the time it is the leader.
 fn crash_name_server(set: &mut SimulatedSet) {
     if set.network.get().has_whole_nodes {
         return;
@@ -267,7 +266,6 @@ fn fill_disk(set: &mut SimulatedSet) {
     };
     let disk = &set.hosts[host].disk;
     let space = disk.space(set.hosts[host].root()).unwrap();
-    // In one case out of four, no byte is left free.
     let free = set
         .rng
         .u64(..4 * LOG_FILE_SIZE)
@@ -386,7 +384,6 @@ fn stop_filter_server(set: &mut SimulatedSet) {
     set.model.get().is_filter_server_down = true;
 }
 
-/// Occasionally injects one of `faults`, and occasionally heals a fault. Called on each tick.
 pub(super) fn inject_random_fault(set: &mut SimulatedSet, faults: &[Fault]) {
     if set.rng.u8(..20) == 0
         && let Some(fault) = set.rng.choice(faults)

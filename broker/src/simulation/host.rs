@@ -81,7 +81,6 @@ pub(super) struct Host {
     pub(super) name_server: Option<Shared<NameServer>>,
     /// An earlier state of the machine, to which a fault may roll back.
     snapshot: Option<Snapshot>,
-    /// Whether a fault currently limits the disk's capacity.
     pub(super) has_small_disk: bool,
     /// Whether a fault has hit the file `epochs` or `checkpoint` of this disk.
     pub(super) may_have_lost_epochs: bool,
@@ -388,7 +387,6 @@ impl Host {
         });
     }
 
-    /// Runs the broker for one tick. With `checkpoint`, the store also flushes everything to its disk.
     pub(super) fn tick(&mut self, tick: Duration, checkpoint: bool) {
         self.time.advance(tick);
         self.with_name_server(|server| {

@@ -33,7 +33,6 @@ pub(super) const GROUPS: [&str; 5] = [
     FILTERED_GROUP,
     RECREATED_GROUP,
 ];
-/// Each group's maximum number of retries for a message.
 pub(super) const RETRIES: i32 = 2;
 
 pub(super) const NUMBER_PROPERTY: &str = "number";
@@ -75,7 +74,6 @@ pub(super) struct Message {
     pub(super) groups: BTreeMap<&'static str, Consumption>,
 }
 
-/// What one group has done with a message.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Consumption {
     pub(super) deliveries: i32,
@@ -87,7 +85,6 @@ pub(super) struct Consumption {
     pub(super) replayed_ms: Option<i64>,
 }
 
-/// An operator's attempt to purge or delete a topic.
 #[derive(Debug)]
 pub(super) struct Removal {
     pub(super) topic: &'static str,
@@ -112,7 +109,6 @@ pub(super) struct AcknowledgedSend {
     pub(super) answered_ms: i64,
 }
 
-/// What retention may have deleted.
 #[derive(Default)]
 pub(super) struct Expiry {
     /// Some broker has deleted its commit log below this offset.
@@ -274,7 +270,6 @@ impl Model {
         })
     }
 
-    /// The removals in a topic that may have taken effect after a time.
     pub(super) fn removals_since(
         &self,
         topic: &str,

@@ -35,7 +35,6 @@ pub(super) struct SimulatedSet {
     pub(super) model: Shared<Model>,
     pub(super) audit: Audit,
     pub(super) archive: Shared<ArchiveAudit>,
-    /// The broker that was last seen as master.
     last_master: Weak<Broker>,
     /// The simulation heals faults at random, but no network partition before this time.
     pub(super) heals_after_ms: i64,
@@ -151,7 +150,6 @@ impl SimulatedSet {
         }
     }
 
-    /// Checks that a snapshot of the master's metadata tables reproduces them.
     pub(super) fn check_snapshot(&self) {
         if let Some(master) = self.master() {
             tables::check_snapshot(self.hosts[master].broker().log.tables());

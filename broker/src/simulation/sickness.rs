@@ -181,7 +181,6 @@ fn block_ports_of(set: &SimulatedSet, host: usize) {
     }
 }
 
-/// Drops the traffic from one broker to another, in that direction only.
 fn drop_one_direction(set: &mut SimulatedSet) {
     let Some(from) = set.pick_victim() else {
         return;

@@ -59,8 +59,6 @@ impl World {
         }
     }
 
-    /// The main test: a random workload with faults, then the retention tests (`ageing`) on one set, and final checks
-    /// of its users and metadata.
     pub(super) fn run(mut self) {
         let scenarios = Scenario::choose_all(&mut self.rng);
         self.run_workload_with_faults(scenarios, &[]);
@@ -81,7 +79,6 @@ impl World {
         });
     }
 
-    /// Draws scenarios until one has a single set with an elected master, and runs it with additional faults.
     pub(super) fn run_elected_set(&mut self, extra_faults: &[Fault]) {
         let scenarios = std::iter::repeat_with(|| Scenario::choose_all(&mut self.rng))
             .find(|all| matches!(all[..], [only] if only.topology == Topology::Elected));
@@ -214,7 +211,6 @@ impl World {
             .spawn(async move { actor(client.await?).await });
     }
 
-    /// Repeats some work at the master until it has a result.
     #[track_caller]
     pub(super) fn retry_at_master<T, F>(&mut self, set: usize, work: impl Fn(Client) -> F) -> T
     where

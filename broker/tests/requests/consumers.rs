@@ -115,7 +115,6 @@ async fn locked(wire: &mut Wire, client: &str, group: &str) -> usize {
     body["lockOKMQSet"].as_array().unwrap().len()
 }
 
-/// A queue has one owner in each group, and only the owner can unlock it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_queue_lock_has_one_owner_in_each_group() {
     let broker = Harness::start(&[]).await;

@@ -86,7 +86,6 @@ async fn the_code_of_a_refused_pull_names_the_reason() {
     }
 }
 
-/// The budgets of bytes and counts.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pull_respects_the_limits_of_count_and_bytes() {
     let broker = Harness::start(&[]).await;

@@ -225,7 +225,6 @@ async fn a_synchronous_master_without_slaves_answers_that_no_slave_is_available(
     assert_eq!(wire.pull(&Pull::new("T", 0, 0)).await.messages.len(), 2);
 }
 
-/// One-way sends are stored without an answer.
 #[tokio::test(flavor = "multi_thread")]
 async fn one_way_sends_are_stored_without_an_answer() {
     let broker = Harness::start(&[]).await;

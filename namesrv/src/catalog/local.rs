@@ -27,7 +27,6 @@ impl LocalCatalogs {
     fn from_catalogs(catalogs: Catalogs) -> Self {
         Self {
             catalogs: watch::Sender::new(catalogs),
-            // `true`: behave like a name server that has access control enabled.
             server: CatalogServer::new(true),
         }
     }

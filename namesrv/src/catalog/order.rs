@@ -24,7 +24,6 @@ pub(crate) enum OrderChange {
     Adopt(String),
 }
 
-/// One part of an order configuration, such as `broker-a:4`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Part<'p> {
     set: &'p str,
@@ -66,7 +65,7 @@ struct CatalogTopic<'c> {
 }
 
 impl Catalogs {
-    /// Finds the topic in any catalog, preferring an entry with an order configuration.
+    /// Prefers an entry with an order configuration.
     fn find_topic(&self, topic: &str) -> Option<CatalogTopic<'_>> {
         let all = self.clusters().filter_map(|cluster| {
             let catalog = self.get(cluster)?;
@@ -88,7 +87,6 @@ impl Catalogs {
         self.find_topic(topic)?.entry.order
     }
 
-    /// All pairs of topic and order configuration.
     pub(crate) fn orders(&self) -> impl Iterator<Item = (String, String)> {
         let catalogs = self.clusters().filter_map(|cluster| self.get(cluster));
         catalogs

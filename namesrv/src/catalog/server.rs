@@ -36,7 +36,6 @@ const QUEUE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The replicated log that orders and applies catalog commands.
 pub(crate) trait CommandLog {
-    /// The catalogs as of the last applied command.
     fn catalogs(&self) -> &watch::Sender<Catalogs>;
 
     /// Succeeds if this name server leads, and has applied all that was written before the call.
@@ -66,7 +65,6 @@ pub(crate) fn is_change(code: i32) -> bool {
     [request::CHANGE_CATALOG, request::STAGE_CATALOG].contains(&code)
 }
 
-/// Lists the clusters that have a catalog in the answer to a broker registration (103) or a cluster info request (106).
 pub(crate) fn with_catalog_clusters(answer: Command, clusters: BTreeSet<String>) -> Command {
     if clusters.is_empty() {
         return answer;
@@ -86,7 +84,6 @@ impl CatalogServer {
         }
     }
 
-    /// No command is written until the guard is dropped.
     pub(crate) async fn pause_changes(&self) -> MutexGuard<'_, ()> {
         self.write_lock.lock().await
     }
@@ -169,8 +166,7 @@ impl CatalogServer {
         Ok(body)
     }
 
-    /// Reports the catalog's size and each broker set's progress. First waits up to `query.wait_ms` for `query.sets` to
-    /// apply the current version.
+    /// First waits up to `query.wait_ms` for `query.sets` to apply the current version.
     async fn status(
         &self,
         log: &impl CommandLog,

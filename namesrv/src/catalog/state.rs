@@ -41,7 +41,6 @@ pub(super) struct Catalog {
     pub(super) id: String,
     pub(super) revision: i64,
     pub(super) entries: BTreeMap<Key, Stored>,
-    /// The size of the entries.
     pub(super) bytes: usize,
     /// The keys that each of the latest revisions has changed, newest first.
     #[serde(skip)]
@@ -120,7 +119,6 @@ impl CatalogCommand {
 }
 
 impl Catalogs {
-    /// Whether any command was ever applied.
     pub(crate) fn is_used(&self) -> bool {
         self.sequence > 0
     }

@@ -39,7 +39,6 @@ const MAX_BODY: usize = 4 << 20;
 /// election by then.
 const QUORUM_TIMEOUT_MS: u64 = 5_000;
 
-/// Answer with this code and remark.
 pub(super) struct Refusal(i32, String);
 
 impl<E: std::error::Error> From<E> for Refusal {
@@ -86,7 +85,6 @@ impl Consensus {
         .contains(&code)
     }
 
-    /// Handles a request in a new task, because it may have to wait for a quorum.
     pub(crate) fn spawn_request(
         self: &Arc<Self>,
         request: Command,

@@ -45,7 +45,6 @@ impl Consensus {
         *self.election_timer_start.lock() = Instant::now();
     }
 
-    /// Starts an election whenever the leader's heartbeats stop, or there is no leader.
     pub(super) async fn campaign(&self, raft: &Raft<Types>) -> Infallible {
         loop {
             // Jitter keeps two name servers from starting together.

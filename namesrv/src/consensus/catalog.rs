@@ -97,7 +97,6 @@ impl Consensus {
         clusters
     }
 
-    /// The catalogs as far as this name server has applied them.
     pub(crate) fn applied_catalogs(&self) -> Catalogs {
         self.catalogs().borrow().clone()
     }

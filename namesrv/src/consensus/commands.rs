@@ -161,7 +161,6 @@ impl Brokers {
     }
 }
 
-/// Why an administrator's choice of master is refused.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum NotElected {
     #[error("no broker named {0} with enableControllerMode=true has reported to the name servers")]
@@ -182,7 +181,6 @@ pub(super) enum NotElected {
     NoCandidate,
 }
 
-/// Why a broker is not removed from its set.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum NotRemoved {
     #[error("the name servers know no broker {0} with brokerId={1}")]
@@ -231,7 +229,6 @@ impl Brokers {
         let working_master = set
             .master
             .filter(|working_master| can_lead(*working_master));
-        // Validate the named broker. If none is named, some in-sync slave must be able to take over.
         match request.broker_id {
             Some(id) if working_master == Some(id) => return Err(NotElected::IsMaster(id)),
             Some(id) if !can_lead(id) => return Err(NotElected::Unavailable(id)),
@@ -278,7 +275,7 @@ impl Brokers {
         Ok(None)
     }
 
-    /// The command that removes a broker from its set. If the broker reports again, it joins as a new one.
+    /// If the broker reports again, it joins as a new one.
     pub(super) fn removal_command(
         &self,
         sets: &Sets,

@@ -32,9 +32,7 @@ pub(super) struct Heartbeat {
     pub(super) log_end: i64,
     pub(super) intact: bool,
     pub(super) electable: bool,
-    /// Whether it is stopping.
     pub(super) leaving: bool,
-    /// When it last said that its store cannot write.
     pub(super) last_write_failure_ms: Option<i64>,
 }
 
@@ -62,9 +60,7 @@ pub(super) struct ElectionTimes {
     pub(super) now: i64,
     /// When this name server began to receive heartbeats.
     pub(super) listening_since: i64,
-    /// When it learned of the set's current epoch.
     pub(super) elected_at: i64,
-    /// How long a broker may be silent.
     pub(super) heartbeat_timeout: i64,
 }
 
@@ -135,7 +131,6 @@ pub(super) fn decide(
         let is_current = alive
             .get(&master)
             .is_some_and(|heartbeat| heartbeat.epoch == set.epoch);
-        // The master has restarted, or is about to stop.
         let gives_up = known
             .get(&master)
             .is_some_and(|heartbeat| heartbeat.leaving || heartbeat.has_lost_role(set));

@@ -45,7 +45,7 @@ pub trait LogFile: Debug + Send + Sync {
     fn sync(&self) -> io::Result<()>;
 }
 
-/// A real folder, locked until this value is dropped.
+/// The folder is locked until this value is dropped.
 #[derive(Debug)]
 pub(super) struct RealFolder {
     path: PathBuf,

@@ -22,7 +22,6 @@ pub(super) struct DiskSpace {
     is_stopped: AtomicBool,
 }
 
-/// The state of the log file at the start of a write attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FileState {
     Intact,

@@ -58,7 +58,6 @@ impl Consensus {
         superseding_peer(&local_group, &self.ask_for_groups().await, peer_count)
     }
 
-    /// Polls until a peer's group takes precedence, and returns the reason to stop.
     pub(super) async fn wait_until_superseded(&self) -> Ending {
         loop {
             if let Some(peer) = self.find_superseding_peer().await {

@@ -43,13 +43,11 @@ const MAX_ISOLATION_MS: i64 = 3_000;
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct MemberHealth {
     sample: HealthSample,
-    /// When the member last reported a stall longer than [`STALL_MS`].
     last_stall_at_ms: Option<i64>,
     /// Since when the member has been an isolated master.
     isolated_since_ms: Option<i64>,
     /// Until when the member is reported as unreachable, after it was isolated for longer than `MAX_ISOLATION_MS`.
     unreachable_until_ms: i64,
-    /// The latest period in which the member counted as slow.
     slowness: Option<Slowness>,
 }
 
@@ -153,7 +151,6 @@ fn is_much_slower(disk: SyncTimes, other: SyncTimes) -> bool {
         || other_wait_us.is_some_and(|other_us| exceeds(disk.recurring_wait_us, other_us))
 }
 
-/// The members of `set` that send heartbeats and are not stopping.
 pub(super) fn live_members<'b>(
     set: &'b BrokerSet,
     brokers: &'b BTreeMap<i64, Broker>,
@@ -237,7 +234,6 @@ impl Brokers {
         })
     }
 
-    /// Decides on an election that replaces the master, if its disk hangs or it has been isolated for too long.
     pub(super) fn replace_unhealthy_master(
         &self,
         set: &BrokerSet,

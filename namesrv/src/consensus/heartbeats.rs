@@ -20,11 +20,9 @@ use super::suspicion::{FailoverWatch, MAX_HEARTBEAT_GAP_MS};
 /// Brokers by set and `brokerId`.
 #[derive(Debug)]
 pub struct Brokers {
-    /// A broker that was silent for longer counts as lost.
     pub(super) heartbeat_timeout_ms: i64,
     /// How many members each new set has, if that is known.
     pub(super) set_size: Option<usize>,
-    /// When the last heartbeat of any broker arrived.
     pub(super) last_report_ms: i64,
     /// Since when this name server has been receiving heartbeats without a long gap.
     pub(super) awake_since_ms: i64,
@@ -46,7 +44,6 @@ pub(super) struct RequestedMaster {
     pub(super) until_ms: i64,
 }
 
-/// What a broker reported last.
 #[derive(Debug)]
 pub(super) struct Broker {
     pub(super) heartbeat: Heartbeat,
@@ -54,7 +51,6 @@ pub(super) struct Broker {
     /// then sets it again with `watch`.
     pub(super) failover_watch: Option<FailoverWatch>,
     pub(super) health: MemberHealth,
-    /// The broker counts as lost after this time, unless it reports again.
     alive_until_ms: i64,
     pub(super) member: Member,
     /// A master's proposal for the in-sync replicas: `(version of the list to replace, broker ids)`.
@@ -63,7 +59,6 @@ pub(super) struct Broker {
     duplicate: Option<DuplicateStore>,
 }
 
-/// What is known about a second store that reports with this broker's id and address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum DuplicateStore {
     /// The original store has been silent since the new one appeared, as after a disk replacement.
@@ -281,7 +276,6 @@ impl Brokers {
             .retain(|name, _| self.sets.contains_key(name));
     }
 
-    /// Whether the sender of this report is a master that an administrator wants to replace.
     pub(super) fn should_step_down(&self, report: &ReportMemberRequest<'_>, now: i64) -> bool {
         let requested = self.requested_masters.get(report.broker_name);
         requested.is_some_and(|requested| {

@@ -63,7 +63,6 @@ impl Record {
     }
 }
 
-/// The state that results from replaying all records.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Content {
     pub(super) owner: Option<(u64, ServerIdentity)>,
@@ -100,7 +99,6 @@ impl Content {
         last.map(|(_, entry)| entry.log_id).or(self.purged)
     }
 
-    /// The last entry that the snapshot covers.
     pub(super) fn snapshot_end(&self) -> Option<LogId<u64>> {
         self.snapshot.as_ref()?.0.last_log_id
     }
@@ -207,7 +205,6 @@ pub(super) struct Log {
     pub(super) disk_space: DiskSpace,
 }
 
-/// Keeps an entry in `Log::write_starts`.
 struct WriteInFlight<'a> {
     log: &'a Log,
     start: Instant,
@@ -227,9 +224,7 @@ struct Writer {
     folder: Arc<dyn Folder>,
     file: Box<dyn LogFile>,
     end: u64,
-    /// The length of the file at its last fsync.
     synced: u64,
-    /// The file is compacted when it exceeds this length.
     compaction_threshold: u64,
     /// Whether only its owner can read the file.
     is_private: bool,
@@ -335,7 +330,6 @@ impl Log {
         *self.sync_time.lock()
     }
 
-    /// As [`Self::write`], on a thread that may block.
     pub(super) async fn write_in_thread(
         self: &Arc<Self>,
         records: Vec<Record>,

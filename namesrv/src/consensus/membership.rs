@@ -38,7 +38,6 @@ pub(super) const ROUND_INTERVAL: Duration = Duration::from_millis(500);
 /// sets.
 const MIN_ROUND_INTERVAL: Duration = Duration::from_millis(25);
 pub(super) const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time for a new name server to copy the log.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 type Metrics = RaftMetrics<u64, ServerIdentity>;
@@ -88,12 +87,11 @@ impl Consensus {
         members.get_joint_config().len() == 1 && members.voter_ids().any(|id| id == self.raft_id)
     }
 
-    /// What keeps the members of the group from matching the list of peers.
     pub(crate) fn membership_problem(&self) -> Option<String> {
         self.membership_problem.lock().clone()
     }
 
-    /// Starts Raft and its background loops. Returns the reason if Raft stops.
+    /// Returns the reason if Raft stops.
     async fn run_raft(&self) -> String {
         let mut logger = ProblemLogger::default();
         while let Err(problem) = self.check_id_is_unique().await {
@@ -198,7 +196,7 @@ impl Consensus {
         }
     }
 
-    /// Makes the group's membership match the peer list. An error says what prevents that.
+    /// An error says what keeps the membership from matching the peer list.
     async fn reconcile_membership(
         &self,
         raft: &Raft<Types>,
@@ -234,7 +232,6 @@ impl Consensus {
                      remove the Raft log of each (controllerStorePath), and start them again. Then rebuild a catalog with `mqadmin cluster init`"
                 ));
             }
-            // All peers are new, so one of them initialises the group.
             if self.peers.ids().next() == Some(self.id) {
                 let initialized = raft.initialize(members_in(&hellos)).await;
                 initialized.map_err(|error| error.to_string())?;
@@ -267,7 +264,6 @@ impl Consensus {
         ))
     }
 
-    /// On the leader: starts a membership change if the voters differ from the peer list.
     async fn reconcile_voters(&self, raft: &Raft<Types>, metrics: &Metrics) -> Result<(), String> {
         let members = metrics.membership_config.membership();
         let slots: BTreeSet<ServerId> = members.voter_ids().map(ServerId::from_raft_id).collect();
@@ -321,7 +317,6 @@ impl Consensus {
         Ok(hellos)
     }
 
-    /// On the leader: changes the membership to match the peer list.
     async fn change_voters(
         &self,
         raft: &Raft<Types>,
@@ -427,7 +422,6 @@ impl Consensus {
             .read(|sets| brokers.news(sets, now_ms, 0, self.allows_unclean_election))
     }
 
-    /// On the leader: commits one command.
     pub(super) async fn write(&self, command: Command) -> Result<(), Refusal> {
         let Some(raft) = self.raft.get() else {
             return refuse("this name server is starting");
@@ -440,7 +434,6 @@ impl Consensus {
         Ok(())
     }
 
-    /// On the leader: commits the changes that follow from the brokers' reports.
     async fn commit_pending_commands(&self, raft: &Raft<Types>) {
         let commands = self.pending_commands();
         // `is_minority_of(0)` says that this Raft group has at most half of the configured peers. The rest may then
@@ -466,7 +459,6 @@ impl Consensus {
     }
 }
 
-/// The name servers that currently occupy the slots, by Raft id.
 fn members_in(hellos: &BTreeMap<ServerId, Hello>) -> BTreeMap<u64, ServerIdentity> {
     let members = hellos
         .iter()

@@ -85,7 +85,6 @@ openraft::declare_raft_types!(
         SnapshotData = payload::CommittedState,
 );
 
-/// A member of the Raft group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ServerIdentity {
     /// A random id, created with the log. It changes if the name server loses its log.
@@ -121,7 +120,6 @@ impl Ending {
 
 const MAX_CONCURRENT_REQUESTS: usize = 64;
 
-/// This name server's member of the Raft group.
 pub(crate) struct Consensus {
     id: ServerId,
     raft_id: u64,
@@ -147,7 +145,6 @@ pub(crate) struct Consensus {
     stopped: CancellationToken,
     /// When the election timer was last reset, such as by a message from the leader or by granting a vote.
     election_timer_start: Mutex<Instant>,
-    /// The broker sets that may have another master than this name server knows.
     sets_with_uncertain_master: ArcSwap<BTreeSet<String>>,
     /// Whether peers have order configurations that this name server has not replicated yet.
     lacks_order_configs: AtomicBool,
@@ -230,7 +227,6 @@ impl Consensus {
         i64::try_from(self.started.elapsed().as_millis()).unwrap_or(i64::MAX)
     }
 
-    /// The broker sets, as far as this name server has applied the log.
     pub(crate) fn applied_sets(&self) -> state::Sets {
         self.state_machine.read(Clone::clone)
     }
@@ -287,7 +283,6 @@ fn open_real_folder(path: &Path) -> Result<RealFolder, LogError> {
     })
 }
 
-/// The client that reaches the other name servers, with this one's own TLS settings and account.
 pub(crate) fn client(config: &NamesrvConfig) -> Result<Client, minimq_remoting::TlsError> {
     let signer = match (&config.access_key, &config.secret_key) {
         (Some(access_key), Some(secret_key)) => {

@@ -31,7 +31,6 @@ use crate::blocking::in_thread;
 /// The message types, sent in the header field `step`.
 pub(super) mod step {
     pub(crate) const HELLO: &str = "hello";
-    /// New log entries, or the leader's heartbeat.
     pub(crate) const APPEND: &str = "append";
     pub(crate) const VOTE: &str = "vote";
     /// The whole state, for a follower that is far behind.
@@ -152,7 +151,6 @@ async fn call_at<T: DeserializeOwned>(
     Ok(serde_json::from_slice(&answer.body)?)
 }
 
-/// Why a name server gave no useful answer.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum PeerCallError {
     #[error("controllerDLegerPeers has no {0}")]
@@ -163,12 +161,10 @@ pub(super) enum PeerCallError {
     Refused(String),
     #[error("{0}")]
     Json(#[from] serde_json::Error),
-    /// The task that encodes the request failed.
     #[error("{0}")]
     Task(#[from] tokio::task::JoinError),
 }
 
-/// Reaches the other name servers.
 #[derive(Clone, Debug)]
 pub(super) struct Network {
     client: Client,
@@ -210,7 +206,6 @@ impl Network {
         call_at(&self.client, addr, request, timeout).await
     }
 
-    /// Whether the last request to this member has failed.
     pub(super) fn is_unresponsive(&self, member: u64) -> bool {
         self.unresponsive.lock().contains(&member)
     }

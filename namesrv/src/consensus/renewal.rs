@@ -80,7 +80,6 @@ impl Consensus {
         })
     }
 
-    /// Waits until there is a reason to rejoin, and then replaces the log with an empty one.
     pub(super) async fn renew_when_needed(&self) -> Ending {
         let mut reasons = self.rejoin_reason.subscribe();
         // `self` owns the sender, so this cannot fail.

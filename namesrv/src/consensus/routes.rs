@@ -23,7 +23,6 @@ use crate::registry::View;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 impl Consensus {
-    /// Whether all elected masters have registered in `view`.
     pub(crate) fn has_masters_in(&self, view: &View) -> bool {
         if self.raft.get().is_none() {
             // Raft has not started, so the state machine is not loaded. Only an empty Raft log then proves that no
@@ -36,7 +35,6 @@ impl Consensus {
         })
     }
 
-    /// Whether other name servers may know a newer master.
     pub(crate) fn has_sets_in_doubt(&self) -> bool {
         !self.sets_with_uncertain_master.load().is_empty()
     }

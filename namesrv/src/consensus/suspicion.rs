@@ -86,7 +86,6 @@ impl Brokers {
         })
     }
 
-    /// Elects a successor for a suspected or unhealthy master, before its heartbeat timeout.
     pub(super) fn replace_master_early(
         &self,
         set: &BrokerSet,
@@ -97,7 +96,6 @@ impl Brokers {
             .or_else(|| self.replace_unhealthy_master(set, brokers, now))
     }
 
-    /// Whether any broker set needs an early election.
     pub(super) fn is_election_due(&self, sets: &Sets, now: i64) -> bool {
         sets.iter().any(|(name, set)| {
             let brokers = self.sets.get(name);

@@ -80,7 +80,6 @@ pub(crate) struct State {
     pub(crate) deployment: Option<Deployment>,
     /// `None` without `enableControllerInNamesrv`.
     pub(crate) consensus: Option<Arc<Consensus>>,
-    /// Connections on which brokers registered.
     pub(crate) broker_connections: DashMap<u64, Connection>,
     /// Limits how many connections run postponed requests at the same time.
     pub(crate) running_permits: Semaphore,
@@ -102,9 +101,7 @@ enum LockMode {
 
 /// Why a request cannot be answered with success, or not yet.
 enum Refusal {
-    /// Answer with this code and remark.
     With(i32, String),
-    /// The request would have to wait for the registry's lock.
     WouldWait,
 }
 
@@ -150,7 +147,7 @@ impl State {
         log_changes(&changes);
     }
 
-    /// Removes brokers that have been silent for too long. Waits for the registry's lock.
+    /// Waits for the registry's lock.
     pub(crate) fn remove_silent_brokers(&self) {
         let kept_ms = self.config.get().absent_broker_keep_time.into();
         self.registry
@@ -167,14 +164,12 @@ impl State {
         log_changes(&changes);
     }
 
-    /// Whether this name server has just started, and some elected master has not registered with it yet.
     pub(crate) fn is_warming_up(&self) -> bool {
         self.consensus.as_ref().is_some_and(|consensus| {
             self.started.elapsed() < WARM_UP && !consensus.has_masters_in(&self.view)
         })
     }
 
-    /// Whether the request is a lookup whose answer would be incomplete, because this name server is still warming up.
     fn must_wait_for_warm_up(&self, request: &Command) -> bool {
         [
             request::GET_ROUTEINFO_BY_TOPIC,

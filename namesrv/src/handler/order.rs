@@ -94,7 +94,7 @@ impl State {
         }
     }
 
-    /// Sends a change to the Raft leader. Returns whether a catalog has taken it.
+    /// Returns whether a catalog has taken the change.
     fn store_in_catalog(&self, topic: &str, change: OrderChange) -> Result<bool, map::Refusal> {
         match self
             .consensus

@@ -16,7 +16,6 @@ type SetName = (Arc<str>, Arc<str>);
 pub(super) struct AbsentSets(Mutex<BTreeMap<SetName, Option<i64>>>);
 
 impl AbsentSets {
-    /// Remembers a set, unless `limit` others are absent already.
     pub(super) fn add(&self, set: SetName, limit: usize) {
         let mut sets = self.0.lock();
         sets.remove(&set);

@@ -148,7 +148,6 @@ impl Registry {
         self.view.directory.store(Arc::new(directory));
     }
 
-    /// Publishes these addresses of a broker, together with their filter servers.
     fn publish(&self, broker: &Broker, mut members: Members) {
         members.filter_servers = members
             .addrs
@@ -161,7 +160,7 @@ impl Registry {
         broker.publish(members);
     }
 
-    /// Records a registered address. Returns whether it is new.
+    /// Returns whether the address is new.
     fn set_live(&mut self, addr: &Arc<str>, live: LiveAddress) -> bool {
         let connection = live.connection;
         let before = self.live.insert(addr.clone(), live);

@@ -11,7 +11,6 @@ use super::{
     TopicQueue,
 };
 
-/// How many topic names a [`Change::Topics`] contains.
 const MAX_LOGGED_NAMES: usize = 10;
 
 /// The content of a `REGISTER_BROKER` request.
@@ -460,7 +459,7 @@ impl Registry {
         StoreOutcome::Changed
     }
 
-    /// Removes the broker from the routes of all topics that are not in `topics`. Returns their number.
+    /// Returns the number of removed topics.
     fn remove_unlisted_topics(
         &mut self,
         broker: &Arc<Broker>,

@@ -140,7 +140,6 @@ impl Registry {
             directory.brokers.remove(name);
             directory.clusters.retain(|cluster, names| {
                 if names.remove(name) {
-                    // Remember the name for a while, so that admin tools can report the broker as down.
                     let set = (cluster.clone(), name.clone());
                     self.view.absent.add(set, self.rules.max_brokers);
                 }

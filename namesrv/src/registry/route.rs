@@ -190,7 +190,6 @@ impl Borrow<[TopicQueue]> for InternedRoute {
     }
 }
 
-/// Interns routes, so that equal ones are stored once.
 #[derive(Debug, Default)]
 pub(super) struct Routes {
     all: HashSet<InternedRoute>,

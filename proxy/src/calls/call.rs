@@ -35,7 +35,6 @@ pub(crate) struct Call {
     pub(crate) deadline: Instant,
     /// The client's slot on its connection. `None` for HTTP, and in background requests, which must not keep the slot alive.
     pub(crate) slot: Option<Arc<ClientSlot>>,
-    /// The value of `x-mq-namespace`.
     pub(crate) namespace: String,
     peer: Arc<str>,
     /// The value of `x-mq-date-time` and its signature.
@@ -166,7 +165,6 @@ impl Call {
         }
     }
 
-    /// Queues the request at once if the broker is connected.
     fn start_request(
         &self,
         address: &str,

@@ -16,7 +16,6 @@ use crate::wire::status::{Refusal, Result, code, code_of};
 
 /// The bytes that a `SendMessage` request may have in addition to the maximum body size.
 pub(crate) const SEND_OVERHEAD: usize = 1 << 20;
-/// The size limit of every other request.
 pub(crate) const MAX_REQUEST_BYTES: usize = 256 << 10;
 
 /// The calls that the proxy serves.

@@ -265,7 +265,6 @@ impl Call {
         Box::pin(self.register_publisher(topic, requested_name)).await
     }
 
-    /// Like `describe`, and also updates the cached rules for the client's sends.
     pub(crate) async fn refresh_description(
         &self,
         topic: &str,
@@ -491,7 +490,6 @@ pub(crate) async fn heartbeat(call: &Call, heartbeat: HeartbeatRequest) -> Resul
     call.send_heartbeat().await.map(|()| success())
 }
 
-/// Handles `NotifyClientTermination`: unregisters the client at its brokers.
 pub(crate) async fn terminate(call: &Call, termination: HeartbeatRequest) -> Result<Outcome> {
     call.broadcast_termination(&termination).await;
     let masters = call.masters().await;

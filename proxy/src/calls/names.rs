@@ -59,7 +59,6 @@ impl Call {
         Ok(full)
     }
 
-    /// Logs the warning once per client.
     fn warn_of_ignored_namespace(&self, namespace: &str) {
         let member = &self.session.member;
         if !member.has_warned_of_namespace.swap(true, Ordering::Relaxed) {

@@ -52,7 +52,6 @@ pub(crate) const MIN_INVISIBLE_MS: i64 = 1_000;
 const PART_BYTES: usize = 64 << 10;
 /// Roughly how much longer a gRPC message is than its stored record.
 const MESSAGE_OVERHEAD_BYTES: usize = 128;
-/// The initial capacity for a receipt handle, enough for a typical one.
 const HANDLE_CAPACITY: usize = 96;
 /// No further message is added to a response of this size. Only decompressed bodies reach it.
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
@@ -255,7 +254,6 @@ async fn wait_for_messages(
         }
         let (brokers, poll_time) = plan_round(receive, &route, requested_broker, is_first_round);
         let mut refusal = None;
-        // Whether a broker has answered "no messages" in this round, as opposed to failing.
         let mut has_empty_answer = false;
         for broker in brokers {
             if terminations() != initial_terminations {

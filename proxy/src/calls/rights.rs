@@ -16,8 +16,7 @@ use crate::calls::call::Call;
 use crate::wire::status::{Refusal, Result, code};
 
 impl Call {
-    /// Called when a broker has authorized this call. On the first such call, marks the client's slot as admitted, and
-    /// spawns a task that revokes the slot when the client loses a right.
+    /// Called when a broker has authorized this call. The first such call admits the client, and starts the watch.
     pub(crate) fn admit(&self) {
         // An anonymous client has no right to lose.
         if let Some(slot) = &self.slot

@@ -343,7 +343,6 @@ async fn send_with_retries(
 ) -> Result<(String, Command)> {
     let first = &messages[0];
     let mut route = call.route(topic).await?;
-    // The brokers that have refused for a reason of their own, such as a full disk.
     let mut refusing_brokers = Vec::new();
     // For topics with deduplication: the broker set of an attempt whose outcome is unknown. That set may have stored
     // the messages, and only it would recognise a retry as a duplicate, so all retries must go there.
@@ -386,7 +385,6 @@ async fn send_with_retries(
                 }
                 refusal
             }
-            // Try another broker at once, unless a FIFO message group ties the message to its queue.
             Ok((broker, Err(refusal)))
                 if refusal.retry == Retry::Elsewhere && first.message_group.is_none() =>
             {

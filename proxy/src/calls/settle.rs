@@ -23,20 +23,17 @@ use crate::wire::{
 
 /// The suffix that marks the receipt handles of push consumers.
 pub(crate) const PUSH_HANDLE_SUFFIX: &str = " renewed";
-/// The last error of a message that its consumer has made a dead letter.
 const GIVEN_UP: &str = "the consumer has given up on it";
 const MAX_ACK_ENTRIES: usize = 1024;
 /// Roughly the memory that one acknowledgement takes while it waits for its broker.
 const ACKNOWLEDGEMENT_BYTES: usize = 2 << 10;
 
-/// The delay before a failed message is redelivered.
 #[derive(Clone, Copy)]
 pub(crate) enum Backoff {
     GroupPolicy,
     Millis(i64),
 }
 
-/// What an HTTP consumer does with a message that it has received.
 #[derive(Clone, Copy)]
 pub(crate) enum Settlement {
     Acknowledge,

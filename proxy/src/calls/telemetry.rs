@@ -46,7 +46,6 @@ fn to_grpc_status(refusal: Refusal) -> tonic::Status {
     }
 }
 
-/// The settings in a command, and how many items their lists have.
 fn settings_of(command: TelemetryCommand) -> Option<(Settings, usize)> {
     let mut settings = command.settings?;
     // Drop the client's policy, since the answer replaces it.
@@ -115,8 +114,6 @@ impl Drop for StreamGuard<'_> {
     }
 }
 
-/// Waits for the first settings. Then answers settings, and periodically tells the brokers that this proxy has the
-/// client's stream, until the stream ends or a right of the client is revoked.
 async fn serve(
     connection: &Arc<ConnectionContext>,
     headers: &Headers,
@@ -274,7 +271,6 @@ async fn resend_settings(
     }
 }
 
-/// Registers the client, and returns its settings with the server-side values filled in.
 async fn negotiate_settings(call: &Call, mut settings: Settings) -> Result<Settings> {
     if settings
         .client_type
@@ -341,7 +337,6 @@ async fn authenticate_and_describe(
     .await
 }
 
-/// Registers the producer's topics, fills in the server's settings, and returns the retry policy for sends.
 async fn answer_producer(call: &Call, publishing: &mut Publishing) -> Result<RetryPolicy> {
     authenticate_and_describe(call, None, None).await?;
     for topic in &publishing.topics {
@@ -353,11 +348,9 @@ async fn answer_producer(call: &Call, publishing: &mut Publishing) -> Result<Ret
     }
     publishing.max_body_size = call.context.body_limit.get() as i32;
     publishing.validate_message_type = true;
-    // Three attempts, with a backoff from 10 ms up to 1 s.
     Ok(exponential_retry_policy(3, 10, 1000))
 }
 
-/// Replaces the consumer's subscriptions, fills in the server's settings, and returns the group's retry policy.
 async fn answer_consumer(
     call: &Call,
     subscription: &mut Subscription,

@@ -18,7 +18,6 @@ pub(super) enum Target {
     Selected(String),
 }
 
-/// The settings that choose the broker set of this gateway.
 pub(super) struct GatewayConfig {
     pub(super) set: Option<String>,
     pub(super) cluster: Option<String>,

@@ -16,7 +16,6 @@ use crate::gateway::addresses::Target;
 use crate::gateway::request::Refusal;
 use crate::gateway::shared::{ClientIdentity, Gateway};
 
-/// A connection to a server that has accepted the client's introduction.
 pub(super) struct ServerConnection {
     pub(super) address: String,
     pub(super) stream: FrameStream,

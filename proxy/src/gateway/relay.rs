@@ -73,7 +73,6 @@ enum RelayMode {
 enum Event {
     /// An upstream connection has ended. The client is not registered on the connection that will replace it.
     ServerChanged,
-    /// The server that the client has selected is gone.
     SelectedServerLost,
     ClientLeft,
 }
@@ -112,7 +111,6 @@ impl Relay {
         }
     }
 
-    /// Reads the first frame, and refuses it, selects a server for it, or relays it as an ordinary request.
     async fn start(&mut self, refusal_reason: Option<String>) -> io::Result<Start> {
         let gateway = self.dialer.gateway.clone();
         let frame = tokio::select! {

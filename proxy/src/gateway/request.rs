@@ -14,7 +14,6 @@ use minimq_protocol::{Command, FrameError, RequestId, frame};
 /// from the gateway's address.
 const SERVER_ONLY_FIELDS: [&str; 3] = [SDK_PEER, CLIENT_ADDRESS_FIELD, FORWARDED];
 
-/// An error answer that the gateway itself sends.
 #[derive(Clone, Debug)]
 pub(super) struct Refusal {
     pub(super) code: i32,

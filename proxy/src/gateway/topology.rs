@@ -19,7 +19,6 @@ pub(super) type TopologyResult = Result<Arc<Topology>, String>;
 pub(super) struct TopologyWatch {
     client: Client,
     pub(super) name_servers: Vec<String>,
-    /// The index of the name server to ask first.
     preferred: AtomicUsize,
     /// When the last complete fetch began. Locked during a fetch.
     last_fetch_start: Mutex<Option<Instant>>,
@@ -82,7 +81,6 @@ impl TopologyWatch {
         }
     }
 
-    /// Asks the name servers in turn until one gives a reliable topology, and publishes it.
     async fn fetch(&self) {
         let called = Instant::now();
         let mut last_fetch_start = self.last_fetch_start.lock().await;

@@ -47,7 +47,6 @@ pub(super) struct Upstream {
     dialer: ClientDialer,
     target: Target,
     state: State,
-    /// The requests that wait for a connection, and their frames.
     queued: Vec<Request>,
     queued_frames: FrameQueue,
     /// The requests that the server has yet to answer, by request id (`opaque`).
@@ -169,7 +168,6 @@ impl Upstream {
         while !to_client.is_congested()
             && let Poll::Ready(read) = connection.stream.poll_frame(cx)
         {
-            // A read error or a malformed frame ends the connection.
             let Ok((Ok(command), frame)) = read.map(|frame| (frame::parse(frame.clone()), frame))
             else {
                 self.state = State::Disconnected;

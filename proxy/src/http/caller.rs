@@ -20,7 +20,6 @@ use crate::calls::link::ConnectionContext;
 use crate::http::error::{Error, ErrorName, Result};
 use crate::sessions::member::{Identity, Member};
 
-/// The client's end of a connection.
 #[derive(Clone, Copy)]
 pub(crate) struct Peer {
     pub(crate) address: SocketAddr,

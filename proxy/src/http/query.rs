@@ -88,7 +88,6 @@ impl Query {
         })
     }
 
-    /// A length of time, in milliseconds.
     pub(super) fn millis(
         &mut self,
         name: &'static str,
@@ -117,7 +116,6 @@ impl Query {
             .collect()
     }
 
-    /// Refuses the parameters that the operation has not taken.
     pub(super) fn finish(self) -> Result<()> {
         let Some((name, _)) = self.parameters.first() else {
             return Ok(());

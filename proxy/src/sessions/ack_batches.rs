@@ -61,7 +61,6 @@ struct ItemKey {
     pop_time: i64,
     invisible_time: i64,
     revive_qid: i32,
-    /// The queue offset divided by `ITEM_SPAN`.
     span_number: i64,
 }
 

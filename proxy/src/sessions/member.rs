@@ -21,12 +21,10 @@ pub(crate) struct Identity {
     pub(crate) access_key: Option<String>,
 }
 
-/// What the attributes of a topic mean for sends.
 #[derive(Clone, Copy)]
 pub(crate) struct SendRules {
     /// The type of message that the topic is limited to.
     pub(crate) only_type: Option<i32>,
-    /// Whether the brokers deduplicate repeated sends to this topic.
     pub(crate) has_dedup_window: bool,
 }
 
@@ -86,10 +84,8 @@ pub(crate) struct Member {
     /// When this proxy first saw the client.
     started_ms: i64,
     pub(crate) has_warned_of_namespace: AtomicBool,
-    /// The memory charged for this client's topics and filters.
     pub(crate) subscription_bytes: ByteCount,
     pub(crate) activity: Mutex<Activity>,
-    /// Notified when the client's topics may have changed.
     pub(crate) topics_changed: Notify,
 }
 

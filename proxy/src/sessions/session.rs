@@ -23,7 +23,6 @@ pub(crate) struct Session {
     sessions: Weak<Sessions>,
     pub(crate) member: Arc<Member>,
     pub(crate) brokers: Client,
-    /// The round-robin counter for choosing a queue to send to.
     pub(crate) queue_counter: AtomicUsize,
 }
 
@@ -31,7 +30,6 @@ impl Drop for Session {
     fn drop(&mut self) {
         if let Some(sessions) = self.sessions.upgrade() {
             let mut all = sessions.all.lock();
-            // Remove the entry, unless a new session of the same client has replaced it.
             if all
                 .get(&self.member.identity)
                 .is_some_and(|known| known.strong_count() == 0)
@@ -143,7 +141,6 @@ impl Sessions {
         Ok(session)
     }
 
-    /// The number of clients that have set a namespace which the proxy ignores.
     pub(crate) fn ignored_namespace_count(&self) -> usize {
         let members = self.members().into_iter();
         members
@@ -160,7 +157,6 @@ impl Sessions {
     }
 }
 
-/// Handles the requests that brokers send to one client.
 struct BrokerRequests {
     member: Arc<Member>,
     sessions: Weak<Sessions>,

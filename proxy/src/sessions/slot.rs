@@ -74,7 +74,6 @@ impl ClientSlot {
         true
     }
 
-    /// Notifies the connection that a broker's access control has refused a call.
     pub(crate) fn record_refusal(&self) {
         if let Some(slots) = self.slots.upgrade() {
             slots.refused.notify_one();
@@ -116,7 +115,6 @@ impl ClientSlot {
     }
 }
 
-/// What a call holds of its client while it runs.
 pub(crate) struct ClientBinding {
     pub(crate) session: Arc<Session>,
     pub(crate) slot: Arc<ClientSlot>,
@@ -136,7 +134,6 @@ struct SlotEntry {
 pub(crate) struct ClientSlots {
     sessions: Arc<Sessions>,
     bindings: Mutex<HashMap<Identity, SlotEntry>>,
-    /// Notified when access control has refused one of its clients.
     pub(crate) refused: Notify,
 }
 

@@ -74,7 +74,7 @@ async fn serve(
     peer: SocketAddr,
     permit: Option<OwnedSemaphorePermit>,
 ) {
-    // The socket was accepted on another thread. Re-register it with this thread's runtime.
+    // The socket was accepted on another thread, with another runtime.
     let mut stream = match stream.into_std().and_then(TcpStream::from_std) {
         Ok(stream) => stream,
         Err(error) => return tracing::warn!(%error, "the proxy cannot accept connections"),

@@ -99,7 +99,6 @@ async fn dispatch(
     Ok(ResponseBody::new(frames, open_call))
 }
 
-/// A response body: the gRPC messages, followed by trailers with the gRPC status.
 pub(super) struct ResponseBody {
     frames: Frames,
     /// Keeps the call counted as open on its connection. `None` once the trailers are sent.

@@ -61,7 +61,6 @@ fn status_of(proxy: &ProxyState) -> i32 {
     }
 }
 
-/// Streams the current status, and then every change until the proxy stops.
 fn watch(connection: Arc<Connection>, is_known_service: bool) -> Frames {
     let changes = stream::unfold((connection, None), move |(connection, last)| async move {
         let proxy = &connection.proxy;

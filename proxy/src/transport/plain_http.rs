@@ -36,7 +36,6 @@ pub(super) fn answer(
     })
 }
 
-/// Counts an answer in the metrics.
 pub(super) fn count(connection: &Connection, answer: Answer) -> Response<Vec<u8>> {
     let status = answer.response.status().as_u16();
     connection.proxy.counts.add(answer.operation, status.into());

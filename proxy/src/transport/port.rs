@@ -89,7 +89,6 @@ impl ProxyState {
     }
 }
 
-/// The calls so far, by method and result code.
 #[derive(Default)]
 pub(crate) struct CallCounts(Mutex<BTreeMap<(&'static str, i32), u64>>);
 

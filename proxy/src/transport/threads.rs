@@ -65,8 +65,6 @@ impl ConnectionThreads {
         }
     }
 
-    /// Runs a connection on the thread with the fewest connections, after starting another thread if none is idle and
-    /// the limit allows. If the pool has no threads, uses the caller's runtime.
     pub(super) fn spawn(&mut self, connection: impl Future<Output = ()> + Send + 'static) {
         if self.threads.len() < self.max_threads
             && self.threads.iter().all(|thread| thread.connections() > 0)

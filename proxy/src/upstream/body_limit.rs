@@ -16,7 +16,6 @@ const MAX_POSSIBLE_LIMIT: usize = 16_000_000;
 pub(crate) struct BodyLimit {
     /// The proxy's own `maxMessageSize` if it is set, and otherwise the highest possible value.
     ceiling: usize,
-    /// The limit of each broker, by address.
     broker_limits: Mutex<HashMap<Arc<str>, usize>>,
     current: AtomicUsize,
 }

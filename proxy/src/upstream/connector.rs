@@ -14,7 +14,6 @@ const SMALL_BODY_BYTES: usize = 16 << 10;
 
 pub(crate) struct Connector {
     tls: ClientTls,
-    /// Opens in-memory connections to brokers that run in the proxy's process.
     pub(crate) local_brokers: Option<Dialer>,
     /// The capacity of `outbox` in bytes: the setting `grpcMaxPendingBytes`.
     limit: u64,
@@ -58,7 +57,6 @@ impl Connector {
             .client(config, request_handler, self.local_brokers.clone())
     }
 
-    /// Refuses a large body while the send queues are full.
     pub(crate) fn check_room_for(&self, body_len: usize) -> Result<()> {
         if body_len <= SMALL_BODY_BYTES || !self.outbox.is_full() {
             return Ok(());

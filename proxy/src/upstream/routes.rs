@@ -346,7 +346,6 @@ impl Routes {
     /// and all proxies choose the same.
     pub(crate) fn masters_for_new_topic(&self, template: &Route) -> Vec<Arc<str>> {
         let clusters = template.brokers.iter().map(|broker| &broker.cluster);
-        // Unless a cluster is configured, prefer the default cluster, and then the first by name.
         let first = clusters.min_by_key(|name| (*name != DEFAULT_CLUSTER, *name));
         let preferred = self.cluster_name.as_ref().or(first);
         let brokers = template
@@ -397,7 +396,6 @@ impl Routes {
             .is_some_and(|since| since.elapsed() < self.timings.broker_avoidance)
     }
 
-    /// Periodically evicts unused routes and expired suspects, and refreshes the other routes.
     pub(crate) async fn maintain(self: Arc<Self>) {
         loop {
             self.suspects

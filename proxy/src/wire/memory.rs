@@ -51,8 +51,6 @@ impl MemoryBudget {
         }
     }
 
-    /// Charges a subscription or a producer's topic with `len` bytes of strings against the client's limit and the
-    /// proxy's.
     pub(crate) fn charge_subscription(
         &self,
         client_bytes: &ByteCount,
@@ -93,7 +91,6 @@ impl MemoryBudget {
     }
 }
 
-/// The memory charged for one request. It counts against `grpcMaxPendingBytes` until this is dropped.
 pub(crate) struct RequestCharge {
     charge: Charge,
     limit: u64,

@@ -60,7 +60,6 @@ const MAX_MESSAGE_GROUP_BYTES: usize = 63;
 const MAX_FIRST_TRANSACTION_CHECK_DELAY_MS: i64 = 3_600_000;
 /// The limit for a message id, a host name and a trace context.
 const MAX_TEXT_BYTES: usize = 1024;
-/// The protobuf field number of `Message::body`.
 const BODY_FIELD: u32 = 4;
 /// An upper bound on the encoded size of a valid message without its body.
 const MAX_NON_BODY_BYTES: usize = 128 << 10;

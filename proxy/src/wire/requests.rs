@@ -97,7 +97,6 @@ impl RequestReader {
         Ok(Some((message.into(), charge)))
     }
 
-    /// Whether the message is compressed, and its length.
     async fn read_prefix(&mut self) -> Result<(bool, usize)> {
         let mut prefix = [0; 5];
         let mut filled = 0;

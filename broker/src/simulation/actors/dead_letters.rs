@@ -14,7 +14,6 @@ use crate::simulation::now_ms;
 use super::ConsumeStyle;
 use super::pulls::{Pulled, QueueReader};
 
-/// The consumer group that operators use to inspect messages.
 pub(in crate::simulation) const INSPECTOR_GROUP: &str = "Inspector";
 
 impl Client {
@@ -33,7 +32,6 @@ impl Client {
     }
 }
 
-/// Reads the group's whole dead-letter queue, unless another actor is reading it.
 pub(super) async fn read(mut client: Client, group: &'static str) -> Option<()> {
     let _guard = client.try_lock(&name::dlq_topic(group))?;
     let mut pulled = client.pull_dead_letters(group, 0).await?;

@@ -165,7 +165,6 @@ impl Client {
         let _guard = self.try_lock(name)?;
         let was_at_master = self.is_at_master();
         let found = parse_value(&self.call(read).await.ok()?.body);
-        // The current time serves as a fresh value.
         let value = now_ms();
         let outcome = self.call(write(value)).await.outcome();
         let mut model = self.model.get();

@@ -178,7 +178,6 @@ pub(super) async fn send(mut client: Client) -> Option<()> {
     client.send(draft).await.map(drop)
 }
 
-/// Resends a recent message, sometimes twice in a row so that the broker reads both requests together.
 pub(super) async fn send_again(mut client: Client) -> Option<()> {
     let draft = client.recent_draft()?;
     let count = client.rng.u8(1..=2);
@@ -244,7 +243,6 @@ pub(super) async fn send_timer(mut client: Client) -> Option<()> {
     client.send(draft).await.map(drop)
 }
 
-/// Sends a timer and recalls it. Sometimes pipelines a resend right after the recall.
 pub(super) async fn send_and_recall(mut client: Client) -> Option<()> {
     let draft = client.timer_draft();
     let Draft { number, topic, .. } = draft;

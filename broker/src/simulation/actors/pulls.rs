@@ -157,8 +157,6 @@ impl Client {
         })
     }
 
-    /// Pulls from the group's offset on, and commits. A flaky consumer stops after one batch, a reliable one at the end
-    /// of the queue.
     async fn consume(
         mut self,
         reader: QueueReader<'_>,
@@ -305,7 +303,6 @@ async fn pull_from_any_queue(
     client.consume(reader, ConsumeStyle::Flaky, resume).await
 }
 
-/// Moves `PULL_GROUP` a little back in one queue, as an operator.
 pub(super) async fn seek_back(mut client: Client) -> Option<()> {
     let reader = QueueReader {
         group: PULL_GROUP,
@@ -320,7 +317,6 @@ pub(super) async fn seek_back(mut client: Client) -> Option<()> {
     client.call(seek).await.ok().map(drop)
 }
 
-/// Drains all queues of a topic concurrently, and then the group's retry topic.
 pub(super) async fn drain(
     mut client: Client,
     group: &'static str,

@@ -58,7 +58,6 @@ struct OrderingKey {
 
 #[derive(Default)]
 pub(in crate::simulation) struct ReceiveState {
-    /// When each acknowledgement was confirmed.
     acknowledged_ms: BTreeMap<DeliveryKey, i64>,
     leases: BTreeMap<DeliveryKey, Lease>,
     /// The commit log offset of the last delivered message of each sequence.
@@ -280,7 +279,6 @@ impl Client {
         );
     }
 
-    /// Panics if a later message of the same message group was already delivered.
     fn check_order(&self, topic: &'static str, record: &MessageView) {
         let message_group = record
             .properties()
@@ -315,7 +313,6 @@ impl Client {
             .remove(&delivery.key);
     }
 
-    /// Acknowledges a message. A flaky consumer may instead abandon it or request a retry.
     async fn settle(mut self, consumer: Consumer, mut delivery: Delivery) -> Option<()> {
         if consumer.style == ConsumeStyle::Flaky {
             if !consumer.auto_renews && self.one_in(4) {

@@ -83,7 +83,6 @@ impl Client {
         }
     }
 
-    /// Records the planned outcome in the model, and returns the request that commits or rolls back.
     fn record_decision(&self, half: &HalfMessage) -> Command {
         let HalfMessage {
             number,
@@ -108,7 +107,6 @@ impl Client {
     }
 }
 
-/// Sends a half message, and ends its transaction now, later, or only when the broker checks it.
 pub(super) async fn send(mut client: Client) -> Option<()> {
     let (draft, commits) = (client.draft(0), !client.one_in(3));
     let half = client.begin_transaction(&draft, commits).await?;

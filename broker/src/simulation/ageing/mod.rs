@@ -70,7 +70,6 @@ impl Ageing<'_> {
         &mut self.world.sets[self.set_index]
     }
 
-    /// Creates the topic with a retention time of `hours`, and stops the brokers that this phase does not use.
     fn set_up(&mut self, hours: i64) {
         // Wait for all delayed messages, which the first jump in time would deliver early.
         let delivery_model = self.broker_set().model.clone();
@@ -140,7 +139,6 @@ impl Ageing<'_> {
         }
     }
 
-    /// Waits until the archive has all messages, and then lets the brokers delete their old commit log files.
     fn wait_until_archived(&mut self) {
         if !self.broker_set().scenario.uses_archive {
             return;

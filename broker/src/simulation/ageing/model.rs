@@ -76,7 +76,6 @@ impl RetentionModel {
         });
     }
 
-    /// The time until the oldest message that must be readable expires.
     pub(super) fn until_next_expiry_ms(&self) -> i64 {
         let oldest = self
             .messages
@@ -94,7 +93,6 @@ impl RetentionModel {
             + MAX_LATENESS_MS
     }
 
-    /// Jumps ahead by `jump_ms`, and marks the messages that may now expire.
     pub(super) fn jump_ahead(&mut self, jump_ms: i64) {
         self.total_jump_ms += jump_ms;
         // A message may expire up to a minute early, which covers the normal skew between the brokers' clocks.
@@ -127,7 +125,6 @@ impl RetentionModel {
         }
     }
 
-    /// Marks the messages in this range of log offsets as lost, and returns their number.
     pub(super) fn mark_lost(&mut self, log: &Range<i64>) -> usize {
         let mut count = 0;
         for message in &mut self.messages {

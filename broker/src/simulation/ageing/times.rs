@@ -16,7 +16,6 @@ impl Ageing<'_> {
         (0..TICKS_PER_CLOCK_CHECK).for_each(|_| self.world.tick());
     }
 
-    /// Advances the true time, in the model and on all hosts.
     pub(super) fn elapse(&mut self, time_ms: i64) {
         self.broker_set()
             .log_event(format!("{} minutes elapse", time_ms / MINUTE_MS));
@@ -98,8 +97,6 @@ impl Ageing<'_> {
         self.model.recover(hours);
     }
 
-    /// Advances the time beyond retention, and checks that all messages expire and that their archive objects are
-    /// deleted.
     pub(super) fn expire_all(&mut self) {
         self.elapse(self.model.until_all_are_gone_ms());
         self.read_until_settled();

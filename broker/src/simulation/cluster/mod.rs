@@ -40,7 +40,6 @@ const MEAN_TICKS_TO_REBUILD: u32 = 25;
 /// Number of fault-free ticks after which consumer offsets are persisted and delayed requests have arrived.
 const SETTLING_TICKS: u32 = 12;
 
-/// A simulated operator or producer, connected to one broker.
 struct Operator {
     client: Client,
     catalog: CatalogClient,
@@ -75,7 +74,6 @@ struct ClusterRun {
     /// For each set, the end of its outage. Its brokers are not restarted before then.
     down_until_ms: [i64; SETS],
     backup: Option<faults::Backup>,
-    /// The task of the latest `cluster init`.
     init: Option<JoinHandle<Option<()>>>,
     tasks: Vec<JoinHandle<Option<()>>>,
 }
@@ -180,7 +178,6 @@ impl ClusterRun {
         }
     }
 
-    /// Ends all faults, waits for the requests in flight, and rebuilds the catalog if the name servers have lost it.
     fn heal(&mut self) {
         self.world.tick_length = QUIET_TICK;
         self.world.sets.iter_mut().for_each(heal_all);
@@ -234,8 +231,6 @@ impl ClusterRun {
         }
     }
 
-    /// Reopens each set for sends, and checks its consumer offset and messages, and that no catalog entry stays
-    /// unapplied.
     fn check_topics(&mut self) {
         for set in 0..SETS {
             self.retry_at_master(set, |mut operator| {
@@ -394,8 +389,6 @@ impl ClusterRun {
         }
     }
 
-    /// Advances the simulation by one tick. A broker that has just started or changed its role is immediately probed
-    /// with reads and sends.
     fn tick(&mut self) {
         for set in 0..self.world.sets.len() {
             for host in 0..self.world.sets[set].hosts.len() {

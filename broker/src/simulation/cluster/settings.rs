@@ -42,11 +42,8 @@ pub(super) enum Setting {
     Group,
     /// A parameter of the filter that is attached to `FILTERED_GROUP`.
     Attachment,
-    /// An account's `consume.rate` quota.
     Quota,
-    /// The broker configuration key [`KEY`].
     BrokerKey,
-    /// Whether this user exists.
     User(&'static str),
     /// Whether this broker set refuses new messages. Only a send can observe this setting.
     Drained(&'static str),

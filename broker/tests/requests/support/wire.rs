@@ -337,7 +337,6 @@ pub(crate) fn number(answer: &Command, field: &str) -> i64 {
         .unwrap()
 }
 
-/// Asserts an answer's code.
 #[track_caller]
 pub(crate) fn has_code(answer: &Command, code: i32) {
     assert!(answer.is_response(), "{answer:?}");
