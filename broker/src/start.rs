@@ -1,7 +1,6 @@
 //! Starts and stops a broker: opens the store, binds the sockets, and starts the background tasks. Stopping is the reverse.
 //!
-//! The *journal* is the broker's metadata changes (topics, groups, offsets), stored in its commit log. The *VIP socket*
-//! is RocketMQ's second client port.
+//! The *VIP socket* is RocketMQ's second client port.
 
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -21,7 +20,7 @@ use crate::config::BrokerConfig;
 use crate::ha::{Role, RoleFiles};
 use crate::listeners::{Listeners, identity};
 use crate::metrics::StartupStatus;
-use crate::opening::Opener;
+use crate::opening::{Opened, Opener};
 use crate::requests::access;
 use crate::requests::outgoing::{AttachmentCheck, RemotePeers};
 use crate::services::Broker;
@@ -32,7 +31,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long sends may still wait for a slave during the drain. It must be more than 2 s shorter than `DRAIN_TIMEOUT`: a
 /// producer then gets 2 s to read its last answers, and its connection should close normally before the drain ends.
 const SLAVE_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a master waits for the catalog (the cluster-wide metadata) before it first registers its topics.
+/// How long a master waits for the catalog before it first registers its topics.
 const CATALOG_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A started broker: its state and its sockets.
@@ -96,8 +95,6 @@ impl Broker {
         Box::pin(Self::open(config, port, environment, progress))
     }
 
-    /// The startup sequence: validates the configuration, recovers the store, builds the services, starts to serve, and
-    /// registers with the name servers.
     async fn open(
         config: Config<BrokerConfig>,
         port: u16,
@@ -119,7 +116,7 @@ impl Broker {
         let startup_status = Arc::new(StartupStatus::default());
         let monitoring = metrics::start_monitoring(&settings, startup_status.clone())
             .map_err(|error| StartError::Setting(error.to_string()))?;
-        let mut progress = move |recovery| {
+        let progress = move |recovery| {
             startup_status.set_progress(recovery);
             progress(recovery);
         };
@@ -127,26 +124,10 @@ impl Broker {
         let timings = environment.timings;
         let node_problems = environment.node_problems.clone();
         let now_ms = clock.now_ms();
-        // Recover the store and rebuild the metadata tables.
-        let opener_settings = settings.clone();
-        let opened = tokio::task::spawn_blocking(move || {
-            let mut opener = Opener {
-                config: &opener_settings,
-                store_config: opener_settings.store_config(),
-                environment: &environment,
-                peers: &RemotePeers(client_of(&opener_settings)?),
-                progress: &mut progress,
-            };
-            opener.open()
-        });
-        let opened = opened
-            .await
-            .map_err(|e| StartError::Setting(format!("opening the store failed: {e}")));
-        let opened = opened??;
+        let opened = open_store(settings.clone(), environment, progress).await?;
         let users_lock = ha::UsersFolderLock::acquire(&settings)?;
         let access = access::open(&settings, clock.clone())?;
 
-        // Choose the addresses and build the services.
         let listeners = Listeners::bind(&settings, port)?;
         let (ha_port, replication_listener) = ha::port::listen(&settings, listeners.port);
         let (identity, local_identity) = identity(&settings, listeners.port, ha_port).await?;
@@ -181,29 +162,10 @@ impl Broker {
             attachment_check.compare(),
             broker.replication.pause_if_replaced()
         );
-        // Another broker on this machine may hold one of these ports as its replication port. Ask it to release the
-        // port.
-        for addr in &listeners.addrs {
-            ha::port::request_release(*addr).await;
-        }
-        let journal_broker = broker.clone();
-        // Write the pending metadata before serving. On failure, the periodic journal task reports and retries it.
-        let _ = tokio::task::spawn_blocking(move || journal_broker.replication.maintain_journal())
-            .await;
-        // Accept clients, and start replication and the background tasks.
+        prepare_to_serve(&broker, &listeners.addrs).await;
         let server = listeners.serve(&broker, &settings, latencies.clone())?;
         let stop_on_drop = StopOnDrop(broker.clone());
-        if broker.config.get().is_slave() {
-            broker.replication.start_following();
-        }
-        broker
-            .tasks
-            .spawn(broker.replication.clone().run_role_loop());
-        // A replaced master refuses sends while it waits for its successor to make it a slave.
-        if let Some(other) = other_master {
-            broker.replication.wait_for_demotion(&other).await;
-        }
-        // Request the first registration at the name servers.
+        start_role(&broker, other_master).await;
         broker.registration.changed();
         broker.start_tasks(attachment_check);
         match replication_listener {
@@ -214,20 +176,8 @@ impl Broker {
             }
             Err(reason) => broker.replication.report_no_slave_port(reason),
         }
-        if !broker.config.get().is_slave() {
-            broker.catalog.wait_until_caught_up(CATALOG_TIMEOUT).await;
-        }
-        broker.registrar.wait_for_first_registration().await;
-        // Wait briefly to learn from the other masters which consumer groups already exist. Until then, this broker
-        // cannot tell a new group from an existing one, and would start it at the first message.
-        let registered = broker.registration.registered.get();
-        broker
-            .positions
-            .new_sets
-            .wait_for_discovery(registered)
-            .await;
+        wait_for_cluster(&broker).await;
         if let (Some(monitoring), Some(latencies)) = (&monitoring, latencies) {
-            // Switch the monitoring endpoint from the startup progress to the running broker.
             monitoring.show(Served::new(&broker, latencies));
         }
         Ok(Running {
@@ -238,6 +188,67 @@ impl Broker {
             server,
         })
     }
+}
+
+async fn open_store(
+    settings: Arc<BrokerConfig>,
+    environment: Environment,
+    mut progress: impl FnMut(RecoveryProgress) + Send + 'static,
+) -> Result<Opened, StartError> {
+    let opened = tokio::task::spawn_blocking(move || {
+        let mut opener = Opener {
+            config: &settings,
+            store_config: settings.store_config(),
+            environment: &environment,
+            peers: &RemotePeers(client_of(&settings)?),
+            progress: &mut progress,
+        };
+        opener.open()
+    });
+    opened
+        .await
+        .map_err(|e| StartError::Setting(format!("opening the store failed: {e}")))?
+}
+
+async fn prepare_to_serve(broker: &Arc<Broker>, addrs: &[SocketAddr]) {
+    // Another broker on this machine may hold one of these ports as its replication port. Ask it to release the port.
+    for addr in addrs {
+        ha::port::request_release(*addr).await;
+    }
+    let journal_broker = broker.clone();
+    // Write the pending metadata before serving. On failure, the periodic journal task reports and retries it.
+    let _ =
+        tokio::task::spawn_blocking(move || journal_broker.replication.maintain_journal()).await;
+}
+
+/// `other_master` is the broker that has replaced this master, if any.
+async fn start_role(broker: &Broker, other_master: Option<String>) {
+    if broker.config.get().is_slave() {
+        broker.replication.start_following();
+    }
+    broker
+        .tasks
+        .spawn(broker.replication.clone().run_role_loop());
+    // A replaced master refuses sends while it waits for its successor to make it a slave.
+    if let Some(other) = other_master {
+        broker.replication.wait_for_demotion(&other).await;
+    }
+}
+
+/// Waits briefly for the catalog, the name servers and the other masters.
+async fn wait_for_cluster(broker: &Broker) {
+    if !broker.config.get().is_slave() {
+        broker.catalog.wait_until_caught_up(CATALOG_TIMEOUT).await;
+    }
+    broker.registrar.wait_for_first_registration().await;
+    // Wait briefly to learn from the other masters which consumer groups already exist. Until then, this broker
+    // cannot tell a new group from an existing one, and would start it at the first message.
+    let registered = broker.registration.registered.get();
+    broker
+        .positions
+        .new_sets
+        .wait_for_discovery(registered)
+        .await;
 }
 
 impl Running {
@@ -273,7 +284,6 @@ impl Running {
         broker.replication.leave_master().await;
         broker.stopping.cancel();
         broker.waiting.stop_delivery();
-        // Withdraw from elections and routes, answer the long polls, and drain the connections.
         broker.replication.leave_set().await;
         broker.registrar.unregister().await;
         broker.pulls.resume_all_polls();
@@ -296,12 +306,10 @@ impl Running {
         broker.slaves.finish(broker.log.end()).await;
         broker.tasks.close();
         broker.tasks.wait().await;
-        // Write the metadata tables to their files, and close the store.
         let root = broker.config.get().store.store_path_root_dir.clone();
         let closed = tokio::task::spawn_blocking(move || {
             let _ = broker.replication.maintain_journal();
             broker.log.export_all();
-            // Remove the listener for newly dispatched messages.
             broker.store.on_dispatch(None);
             broker.store.close()
         });

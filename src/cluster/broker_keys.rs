@@ -1,7 +1,5 @@
-//! Builds the configuration of each broker in a cluster that runs within one process. From lowest to highest
-//! precedence: the cluster's defaults (`presets`), the user's settings, and the `fixed` ones that the user cannot
-//! override. In `ClusterBuilder`, `brokers` is the number of masters, and `replicas` counts a master together with its
-//! slaves.
+//! Builds the configuration of each broker. From lowest to highest precedence: the cluster's defaults (`presets`), the
+//! user's settings, and the `fixed` ones that the user cannot override.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -18,9 +16,7 @@ use crate::error::ClusterError;
 use crate::key_values::{Settings, setting};
 use crate::ports::Ports;
 
-/// One of the cluster's brokers.
 pub(super) struct BrokerPlan<'a> {
-    /// The cluster's data folder.
     pub(super) folder: &'a Path,
     /// The broker's position in the cluster: masters come first, then the first slave of each, and so on.
     pub(super) index: usize,
@@ -53,7 +49,6 @@ impl ClusterBuilder {
         }
     }
 
-    /// Loads one broker's configuration. `access` says whether loading may read or write files in the broker's store.
     pub(super) fn broker_config(
         &self,
         plan: &BrokerPlan<'_>,
@@ -74,7 +69,6 @@ impl ClusterBuilder {
         Ok(sources.load(access)?)
     }
 
-    /// The address that clients use.
     pub(super) fn advertised_host(&self) -> IpAddr {
         match self.host.is_unspecified() {
             true => own_ip(),

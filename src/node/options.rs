@@ -1,9 +1,4 @@
-//! The command line of `minimq node`, and its validation. A node is one process that runs a machine's servers
-//! ("roles"): name server, broker, filter server and proxy. The brokers of `--peers` form a broker set (a master and
-//! its slaves).
-//!
-//! "The cluster's key" is the shared secret file from which certificates and credentials are derived, whereas a "broker
-//! key" is a configuration property. "Classic clients" use RocketMQ's remoting protocol instead of gRPC.
+//! The command line of `minimq node`, and its validation.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -140,7 +135,6 @@ impl Options {
         Ok(())
     }
 
-    /// The keys of `--set` and `--advertise`, with their values.
     pub(super) fn settings(&self) -> impl Iterator<Item = (&str, &str)> {
         let advertised = self
             .advertise
@@ -152,7 +146,6 @@ impl Options {
             .chain(advertised)
     }
 
-    /// The last value that `--set` gives this key.
     pub(super) fn setting(&self, key: &str) -> Option<&str> {
         self.settings()
             .filter(|(name, _)| *name == key)

@@ -1,8 +1,5 @@
 //! Tracks whether a running `minimq node` is ready, meaning that it could take over from any other node: its name
 //! server votes and has routes, its broker is in sync, and the initial setup is done.
-//!
-//! A node runs several servers (its *roles*) in one process. Its broker belongs to a broker *set*, a master and its
-//! slaves. The *setup* creates the cluster-wide settings and the first user.
 
 use std::convert::Infallible;
 use std::net::Ipv4Addr;
@@ -81,12 +78,9 @@ impl<'s> ReadinessMonitor<'s> {
         }
     }
 
-    /// One check: publishes the node's problems, and runs the setup steps that are due. Until the node is first ready,
-    /// also prints why it is not.
     async fn check_once(&mut self, roles: &Roles<'_>, broker: &Running) {
         let member = membership(broker);
         let mut member_problems = self.membership_problems(roles, &member);
-        // Adjust `minInSyncReplicas` if machines were added or removed.
         member_problems.extend(
             self.min_replicas_adjuster
                 .adjust(roles, &member)
@@ -136,7 +130,6 @@ impl<'s> ReadinessMonitor<'s> {
             no_vote.map(|why| format!("this node has no vote: {why}")),
         );
         let set = &self.settings.topology.set;
-        // `has_machine_fault`: the broker has detected a problem with its disk or its network.
         let not_in_sync = if member.has_machine_fault && !(member.has_role && member.is_in_sync) {
             Some(format!("this node is out of the in-sync set of {set}"))
         } else if !member.has_role {
@@ -190,7 +183,6 @@ impl<'s> ReadinessMonitor<'s> {
         }
     }
 
-    /// Runs when the node is first ready: starts the console, and prints the addresses.
     async fn on_first_ready(&mut self, roles: &Roles<'_>) {
         let settings = self.settings;
         roles.wait_for_filter_server().await;

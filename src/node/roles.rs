@@ -1,6 +1,4 @@
-//! Starts, restarts and stops the servers (*roles*) of a `minimq node` process: name server, broker, filter server and
-//! proxy. A node is one machine of a cluster. Only the nodes of the cluster's first broker set (a master and its
-//! slaves) run a name server.
+//! Starts, restarts and stops the roles of a node.
 
 use std::cell::Cell;
 use std::net::{SocketAddr, TcpListener};
@@ -61,14 +59,13 @@ fn not_ready(reason: &str) -> ProblemList {
     problems
 }
 
-/// The role that has requested its own restart.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Restart {
     NameServer,
     Broker,
 }
 
-/// The running roles. A role is `None` if this node does not run it, or if its restart has failed.
+/// A role is `None` if this node does not run it, or if its restart has failed.
 pub(super) struct Roles<'s> {
     settings: &'s Settings<'s>,
     /// The broker's configuration at the node's start, from which the other roles' configurations are derived.
@@ -78,7 +75,6 @@ pub(super) struct Roles<'s> {
     filter_server: Option<filter_servers::Running>,
     proxy: Option<proxy::Running>,
     local_brokers: LocalBrokers,
-    /// Whether the node has lost touch with the rest of its set.
     pub(super) is_cut_off: Cell<bool>,
     /// What keeps the node from being ready. The health endpoints of the broker and the name server report these
     /// problems too.
@@ -189,7 +185,6 @@ impl<'s> Roles<'s> {
         }
     }
 
-    /// Waits briefly until the broker knows its filter server.
     pub(super) async fn wait_for_filter_server(&self) {
         if let Some(filter_server) = &self.filter_server {
             let _ = tokio::time::timeout(REGISTRATION_TIMEOUT, filter_server.registered()).await;
@@ -200,7 +195,6 @@ impl<'s> Roles<'s> {
     pub(super) async fn next_restart_request(&self) -> Result<Restart, String> {
         let name_server = async { Some(self.name_server.as_ref()?.ended().await) };
         let broker = async {
-            // The broker requests its restart by cancelling this token.
             self.broker.as_ref()?.broker.start_again.cancelled().await;
             Some(())
         };

@@ -5,9 +5,6 @@
 //! 3. The master describes its commit log in `MasterLog`, and `join` returns. Instead the master may send `Refuse`, or
 //!    `Restore` if it must first copy the end of its log back from a slave after a power cut.
 //! 4. The caller of `join` compares the logs, and requests an offset with `StartAt`. The master registers the slave.
-//!
-//! Both sides exchange *epochs*, the numbered terms of masters. The store's `take_part` returns its replication state
-//! (its id, its epochs and the last saved in-sync members), and creates that state on first use.
 
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::io::IoSlice;
@@ -16,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minimq_protocol::acl_signature::Proof;
-use minimq_store::{Member, StoreError, StoreRole};
+use minimq_store::{EpochsContent, Member, StoreError, StoreRole};
 use tokio::io::AsyncReadExt;
 
 use crate::base::{LogStream, may_block};
@@ -32,7 +29,6 @@ use super::{Replication, blocking};
 /// never does, so after this time the slave assumes the latter.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Why the handshake failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum JoinError {
     #[error(transparent)]
@@ -63,8 +59,7 @@ fn random_challenge() -> Challenge {
 }
 
 impl Replication {
-    /// Performs the slave's side of the handshake. Returns the master's description of its log, or `None` for a
-    /// RocketMQ 4.9.8 master, which waits for an offset.
+    /// Returns `None` for a RocketMQ 4.9.8 master, which waits for an offset.
     pub(super) async fn join(
         self: &Arc<Self>,
         stream: &mut LogStream,
@@ -87,8 +82,6 @@ impl Replication {
             .map_err(|_| ConnectionError::Silent(self.timings.handshake_step))??;
         let greeting =
             Greeting::decode(&greeting).ok_or(ConnectionError::Unexpected("a greeting"))?;
-        // The broker's metadata is rebuilt from a snapshot in the log. If this slave has a log but no snapshot in it,
-        // it asks the master to write a new one.
         let ha = self.clone();
         let (epoch_state, needs_snapshot) = blocking(move || {
             let epoch_state = ha.store.log_store().take_part(StoreRole::Slave)?;
@@ -126,8 +119,7 @@ impl Replication {
         }
     }
 
-    /// Performs the master's side of the handshake. Returns the slave's start offset and its account. A refused slave
-    /// is sent the reason.
+    /// Returns the slave's start offset and its account. A refused slave is sent the reason.
     pub(super) async fn admit(
         &self,
         peer: SocketAddr,
@@ -141,8 +133,6 @@ impl Replication {
         admitted
     }
 
-    /// Authenticates the slave, checks that this master may serve it, describes the log, and registers the slave at the
-    /// offset that it requests.
     async fn shake_hands(
         &self,
         peer: SocketAddr,
@@ -170,48 +160,9 @@ impl Replication {
             .map_err(JoinError::Refused)?;
         let store = self.store.clone();
         let epoch_state = blocking(move || store.log_store().take_part(StoreRole::Master)).await?;
-        // Refuse a slave that has followed a newer master. With elections, any higher epoch shows that. With configured
-        // roles, a master's epoch also rises at each restart, and a promotion makes it jump, so `is_outdated_by` looks
-        // only for such a jump.
-        let master_is_outdated = if self.role.uses_elections() {
-            join.newest_epoch > epoch_state.newest_seen
-        } else {
-            epoch_state.is_outdated_by(join.newest_epoch)
-        };
-        if master_is_outdated && self.role.uses_elections() {
-            return Err(JoinError::Refused(format!(
-                "the slave knows epoch {}, and the master's is {}: it had a configured role before, or belongs to another set. If its \
-                 messages are of this set, run `mqadmin broker elect {}`: the next epoch is above both",
-                join.newest_epoch, epoch_state.newest_seen, self.identity.name
-            )));
-        }
-        if master_is_outdated {
-            return Err(JoinError::Refused(format!(
-                "a slave was promoted to master after {}, whose epoch is {}; this slave knows epoch {}. Stop the old master, and \
-                 start it with brokerRole=SLAVE and a brokerId of its own",
-                self.identity.address, epoch_state.newest_seen, join.newest_epoch
-            )));
-        }
-        // This master has had a power cut, and must first copy the end of its log back from a slave; `MasterRestores`
-        // tells the caller to do that. Normally any slave will do. But with `minInSyncReplicas` above 1, the master
-        // could not accept messages alone anyway. It then waits for a slave that was last in sync, if it knows of one,
-        // and refuses the others.
+        self.refuse_if_outdated(&join, &epoch_state)?;
         if self.log.must_restore() {
-            let is_joining_slave = |member: &Member| member.store_id == join.member.store_id;
-            let restores_from_any_slave = epoch_state.in_sync.is_empty()
-                || !self.config.get().waits_indefinitely_for_restore();
-            if restores_from_any_slave || epoch_state.in_sync.iter().any(is_joining_slave) {
-                return Err(JoinError::MasterRestores);
-            }
-            let ids: Vec<_> = epoch_state
-                .in_sync
-                .iter()
-                .map(|member| member.broker_id)
-                .collect();
-            return Err(JoinError::Refused(format!(
-                "the master had a power cut, and needs its last messages from a slave that was in sync (brokerId {ids:?}): start \
-                 one with its store. If all of them are lost, set minInSyncReplicas=1 on the master until this slave is in sync"
-            )));
+            return Err(self.restore_or_refuse(&join, &epoch_state));
         }
         let log = self.store.log();
         let mut master_log = self.describe_log(StoreRole::Master).await?;
@@ -224,7 +175,6 @@ impl Replication {
         send(writer, &Frame::MasterLog(master_log)).await?;
         let start_offset = match frames.next(reader, self.timings.handshake_step).await? {
             Frame::StartAt(at) => at,
-            // The slave has acknowledged messages from this offset on that this master's log lacks.
             Frame::LacksConfirmed(at) => {
                 may_block(|| self.handle_missing_confirmed_records(peer, at));
                 return Err(ConnectionError::Closed.into());
@@ -250,7 +200,58 @@ impl Replication {
         Ok((start_offset, account))
     }
 
-    /// The range and the epochs of this broker's log.
+    /// Refuses a slave that has followed a newer master. With elections, any higher epoch shows that. With configured
+    /// roles, a master's epoch also rises at each restart, and a promotion makes it jump, so `is_outdated_by` looks
+    /// only for such a jump.
+    fn refuse_if_outdated(
+        &self,
+        join: &Join,
+        epoch_state: &EpochsContent,
+    ) -> Result<(), JoinError> {
+        let master_is_outdated = if self.role.uses_elections() {
+            join.newest_epoch > epoch_state.newest_seen
+        } else {
+            epoch_state.is_outdated_by(join.newest_epoch)
+        };
+        if master_is_outdated && self.role.uses_elections() {
+            return Err(JoinError::Refused(format!(
+                "the slave knows epoch {}, and the master's is {}: it had a configured role before, or belongs to another set. If its \
+                 messages are of this set, run `mqadmin broker elect {}`: the next epoch is above both",
+                join.newest_epoch, epoch_state.newest_seen, self.identity.name
+            )));
+        }
+        if master_is_outdated {
+            return Err(JoinError::Refused(format!(
+                "a slave was promoted to master after {}, whose epoch is {}; this slave knows epoch {}. Stop the old master, and \
+                 start it with brokerRole=SLAVE and a brokerId of its own",
+                self.identity.address, epoch_state.newest_seen, join.newest_epoch
+            )));
+        }
+        Ok(())
+    }
+
+    /// After a power cut, this master must first copy the end of its log back from a slave; `MasterRestores` tells the
+    /// caller to do that. Normally any slave will do. But with `minInSyncReplicas` above 1, the master could not accept
+    /// messages alone anyway. It then waits for a slave that was last in sync, if it knows of one, and refuses the
+    /// others.
+    fn restore_or_refuse(&self, join: &Join, epoch_state: &EpochsContent) -> JoinError {
+        let is_joining_slave = |member: &Member| member.store_id == join.member.store_id;
+        let restores_from_any_slave =
+            epoch_state.in_sync.is_empty() || !self.config.get().waits_indefinitely_for_restore();
+        if restores_from_any_slave || epoch_state.in_sync.iter().any(is_joining_slave) {
+            return JoinError::MasterRestores;
+        }
+        let ids: Vec<_> = epoch_state
+            .in_sync
+            .iter()
+            .map(|member| member.broker_id)
+            .collect();
+        JoinError::Refused(format!(
+            "the master had a power cut, and needs its last messages from a slave that was in sync (brokerId {ids:?}): start \
+             one with its store. If all of them are lost, set minInSyncReplicas=1 on the master until this slave is in sync"
+        ))
+    }
+
     pub(super) async fn describe_log(&self, role: StoreRole) -> Result<MasterLog, StoreError> {
         let store = self.store.clone();
         let log = self.store.log();
@@ -267,7 +268,6 @@ impl Replication {
         })
     }
 
-    /// Checks account, role, broker name and file size. The error tells the slave why it is refused.
     fn validate_join(
         &self,
         peer: SocketAddr,

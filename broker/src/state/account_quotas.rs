@@ -1,13 +1,12 @@
 //! The table of quotas for each ACL account. Unlike the accounts themselves, quotas hold no secret, so they are stored
-//! in the journal (the metadata changes in the commit log) and slaves copy them.
+//! in the journal and slaves copy them.
 
 use std::collections::BTreeMap;
 
+use minimq_journal::Change;
 use minimq_protocol::body::Attributes;
 
 use crate::base::RwLock;
-
-use super::Change;
 
 /// Maps an account's name to its quotas, which are stored as attributes: pairs of a quota key and a limit, both as
 /// text. An account without quotas has no entry.
@@ -42,8 +41,6 @@ impl AccountQuotas {
         }
     }
 
-    /// The changes that rebuild this table, one list for each account. They go into a snapshot: a full copy of the
-    /// broker's metadata in the journal.
     pub(crate) fn snapshot_items(&self) -> impl Iterator<Item = Vec<Change>> {
         self.accounts().into_iter().filter_map(|account| {
             let attributes = self.0.read().get(&account)?.clone();

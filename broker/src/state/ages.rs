@@ -2,13 +2,12 @@
 
 use std::ops::Range;
 
-use super::Corrections;
+use minimq_journal::Corrections;
 
 /// Another broker's correction is ignored if its `latest_ms` is further than this in the future: that broker's clock
 /// then disagrees with the local one.
 const MAX_AHEAD_MS: i64 = 24 * 3_600_000;
 
-/// A trusted current time, with the corrections needed to compute message ages from it.
 pub(crate) struct AgeCalculator {
     pub(crate) now_ms: i64,
     pub(crate) corrections: Corrections,

@@ -1,17 +1,9 @@
-//! The broker's in-memory metadata tables (`tables`). A `Change`, which the crate `minimq_journal` defines, is
-//! persisted in the journal, and then applied here. Nothing in this module writes to the log.
+//! The tables. A `Change`, which the crate `minimq_journal` defines, is persisted in the journal, and then applied
+//! here. Nothing in this module writes to the log.
 //!
-//! - Settings: `topics`, `groups`, `account_quotas`, and `catalog_copy` (the cluster-wide settings).
-//! - Consumers: `offsets`, `locks`, `in_flight` and `in_flight_queue` (unacknowledged POP messages), `dropped_topics`
-//!   (topics that a group no longer subscribes to), `late_starts` (groups that began after a topic's first
-//!   message), `seeks` (that consumers have yet to follow), `skips` (the messages that a group has jumped over),
-//!   and `forks` (where the log has lost its end).
-//! - Deferred delivery: `delay`, `finished_timers`, and `ended` (finished transactions).
-//! - Retention: `retention_hours`, `expiry_terms` (when each part of the log expires), `low_watermarks`, and
-//!   `ages` (which allows for timestamps from a wrong clock).
-//! - Tiered storage: `archived`.
-//! - Server-side filters: `deployed`, and `mismatches` (messages with missing or wrongly typed properties).
-//! - Generic containers: `table`, `nested_map` and `ranges`.
+//! Most tables have two methods in common. `snapshot_items` (or `changes`) yields the changes that rebuild the table,
+//! and `Tables::snapshot` says why it reads lazily. `swap` exchanges the content with that of a table which no other
+//! thread may be using.
 
 mod account_quotas;
 mod ages;
@@ -34,6 +26,7 @@ mod mismatches;
 mod nested_map;
 mod offsets;
 mod ranges;
+mod requested_retention;
 mod retention_hours;
 mod seeks;
 mod skips;
@@ -42,9 +35,7 @@ mod tables;
 mod topics;
 
 pub(crate) use ages::AgeCalculator;
-pub(crate) use archived::{
-    ArchiveTable, ArchivedTopic, archive_retention_hours, requested_retention_hours,
-};
+pub(crate) use archived::{ArchiveTable, ArchivedTopic};
 pub(crate) use catalog_copy::CatalogCopy;
 pub(crate) use delay::DelayQueue;
 pub(crate) use deployed::{
@@ -61,13 +52,15 @@ pub(crate) use locks::QueueLocks;
 pub(crate) use low_watermarks::{LowWatermark, LowWatermarks};
 pub(crate) use minimq_journal::{
     ArchiveEdit, ArchiveOwner, CatalogCopyEdit, Change, Correction, Corrections, DroppedTopic,
-    ExpiryEdit, Fork, Jumps, LateStart, Ownership, PendingRun, QUEUE_ENDS_GROUP, QueueJump,
+    ExpiryEdit, Fork, LateStart, Ownership, PendingRun, QUEUE_ENDS_GROUP, QueueJump,
     RetentionPeriod, Seek, Step, TIMERS_PER_BLOCK,
 };
 pub(crate) use minimq_protocol::internal::limits::MAX_QUEUES;
 pub(crate) use offsets::{HANDLED_GROUP, OffsetTable, QueueOffsets, warn_if_moved_back};
 pub(crate) use ranges::Ranges;
-pub(crate) use retention_hours::topic_retention_hours;
+pub(crate) use requested_retention::{
+    archive_retention_hours, requested_retention_hours, topic_retention_hours,
+};
 pub(crate) use seeks::seek_changes;
 pub(crate) use skips::jump_changes;
 pub(crate) use table::{ChangeCursor, Entries, Item, Table};

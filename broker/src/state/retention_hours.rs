@@ -1,9 +1,4 @@
-//! Computes how many hours a topic's messages are kept. The *effective* retention is the longer of two values:
-//!
-//! - The *configured* retention: the topic's `reserve.time` attribute, or else a default from the broker's settings
-//!   (`deadLetterReserveTime` for dead-letter topics, `fileReservedTime` in general). A retry topic can inherit a
-//!   longer default from the topics that its consumer group reads.
-//! - The *recorded* retention, which the broker's metadata stores for each topic in the archive (tiered storage).
+//! Computes how many hours a topic's messages are kept.
 //!
 //! Settings can differ between replicas and between restarts, so they must not shorten the recorded retention. Only an
 //! admin request can do that.
@@ -14,14 +9,10 @@ use minimq_protocol::name;
 
 use crate::config::BrokerConfig;
 
-use super::{Tables, archive_retention_hours, requested_retention_hours};
-
-/// A topic's `reserve.time`; `None` if the topic uses the broker's retention.
-pub(crate) fn topic_retention_hours(topic: &FullTopic) -> Option<i64> {
-    RESERVE_TIME
-        .number_in(&topic.extras.attributes)
-        .filter(|hours| *hours > 0)
-}
+use super::requested_retention::{
+    archive_retention_hours, requested_retention_hours, topic_retention_hours,
+};
+use super::tables::Tables;
 
 impl Tables {
     /// The topic's recorded retention; 0 if the topic is not archived.
@@ -44,7 +35,6 @@ impl Tables {
         })
     }
 
-    /// The retention in effect: the longer of the configured and the recorded retention.
     pub(crate) fn effective_retention_hours(&self, config: &BrokerConfig, topic: &str) -> i64 {
         let configured = self
             .topics

@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use minimq_journal::{Change, Jumps, QueueJump};
+
 use super::nested_map::NestedMap;
-use super::{Change, Jumps, QueueJump, Ranges};
+use super::ranges::Ranges;
 
 /// The most jumps in one change, so that it fits into the smallest log file.
 const JUMPS_PER_CHANGE: usize = 8;
@@ -52,7 +54,6 @@ impl Skips {
         });
     }
 
-    /// Removes the group's skips in `topic`, or all of its skips if `topic` is `None`.
     pub(super) fn remove(&self, group: &str, topic: Option<&str>) {
         self.0.remove_one_or_all(group, topic);
     }
@@ -61,7 +62,6 @@ impl Skips {
         self.0.remove_inner(topic);
     }
 
-    /// The changes that rebuild this table, for a journal snapshot.
     pub(crate) fn snapshot_items(&self) -> impl Iterator<Item = Vec<Change>> {
         let changes_of = |skips: &TopicSkips| {
             let jumps = skips.queues.iter().flat_map(|(&queue_id, skipped)| {

@@ -1,5 +1,4 @@
-//! Sends one text message for an `mqadmin` command or the web console. Optionally also publishes a trace record, which
-//! describes the send, to RocketMQ's message trace topic.
+//! Sends one text message for a command or the web console, optionally with a trace record.
 
 use std::time::Instant;
 
@@ -11,7 +10,6 @@ use crate::failure::Failure;
 use crate::output::text;
 use crate::queries::traces::TRACE_TOPIC;
 
-/// The producer group in which `mqadmin` sends.
 pub(crate) const PRODUCER_GROUP: &str = "MQADMIN_PRODUCER";
 
 pub(crate) struct TextMessage<'m> {
@@ -30,6 +28,19 @@ pub(crate) struct Sent {
     pub(crate) receipt: SendReceipt,
     /// Set if the message was sent, but sending its trace record failed.
     pub(crate) trace_error: Option<Error>,
+}
+
+pub(crate) fn chosen_queue(
+    topic: &str,
+    broker: Option<&str>,
+    queue_id: Option<i32>,
+) -> Result<Option<MessageQueue>, Failure> {
+    if queue_id.is_some() && broker.is_none() {
+        return Err(Failure::Usage(
+            "Broker name must be set if the queue is chosen!".to_owned(),
+        ));
+    }
+    Ok(broker.map(|broker| MessageQueue::new(topic, broker, queue_id.unwrap_or(0))))
 }
 
 /// Adds keys that are separated by blanks, and a tag unless it is empty.

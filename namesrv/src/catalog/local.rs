@@ -1,6 +1,5 @@
-//! An in-memory stand-in for the name servers' catalog service, for tests. A catalog holds the shared
-//! settings of one cluster. Real name servers replicate catalogs with Raft; this stand-in is always the leader, and
-//! applies each command at once.
+//! An in-memory stand-in for the name servers' catalog service, for tests. It is always the leader, and applies each
+//! command at once.
 
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
@@ -28,7 +27,6 @@ impl LocalCatalogs {
     fn from_catalogs(catalogs: Catalogs) -> Self {
         Self {
             catalogs: watch::Sender::new(catalogs),
-            // `true`: behave like a name server that has access control enabled.
             server: CatalogServer::new(true),
         }
     }

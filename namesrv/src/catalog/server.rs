@@ -1,6 +1,4 @@
-//! Serves reads, long polls, changes and status queries for catalogs at the name server that is the Raft leader.
-//! A *catalog* holds the shared settings of one cluster. Its *followers* are the broker sets (each a master and its
-//! slaves) that poll and apply it, not Raft followers.
+//! Serves reads, long polls, changes and status queries for catalogs at the leader.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -38,7 +36,6 @@ const QUEUE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The replicated log that orders and applies catalog commands.
 pub(crate) trait CommandLog {
-    /// The catalogs as of the last applied command.
     fn catalogs(&self) -> &watch::Sender<Catalogs>;
 
     /// Succeeds if this name server leads, and has applied all that was written before the call.
@@ -68,7 +65,6 @@ pub(crate) fn is_change(code: i32) -> bool {
     [request::CHANGE_CATALOG, request::STAGE_CATALOG].contains(&code)
 }
 
-/// Lists the clusters that have a catalog in the answer to a broker registration (103) or a cluster info request (106).
 pub(crate) fn with_catalog_clusters(answer: Command, clusters: BTreeSet<String>) -> Command {
     if clusters.is_empty() {
         return answer;
@@ -88,12 +84,11 @@ impl CatalogServer {
         }
     }
 
-    /// No command is written until the guard is dropped.
     pub(crate) async fn pause_changes(&self) -> MutexGuard<'_, ()> {
         self.write_lock.lock().await
     }
 
-    /// Answers a catalog request. The caller must have checked the sender's rights.
+    /// The caller must have checked the sender's rights.
     pub(crate) async fn answer(&self, log: &impl CommandLog, request: &Command) -> Command {
         match self.handle(log, request).await {
             Ok(body) => Command::response_to(request, response::SUCCESS).with_body(body),
@@ -151,7 +146,6 @@ impl CatalogServer {
         let cluster = header.cluster;
         let exists = || log.catalogs().borrow().get(cluster).is_some();
         log.catch_up().await?;
-        // A master's poll also reports how far its broker set has applied the catalog.
         if let Some(progress) = read.progress.take().filter(|_| exists()) {
             rules::check_name("the name of a set", &progress.set)?;
             self.followers
@@ -172,8 +166,7 @@ impl CatalogServer {
         Ok(body)
     }
 
-    /// Reports the catalog's size and each broker set's progress. First waits up to `query.wait_ms` for `query.sets` to
-    /// apply the current version.
+    /// First waits up to `query.wait_ms` for `query.sets` to apply the current version.
     async fn status(
         &self,
         log: &impl CommandLog,
@@ -204,8 +197,6 @@ impl CatalogServer {
         Ok(status)
     }
 
-    /// Validates and commits a proposal (edits of the existing catalog) or a staging step (part of the upload of a new
-    /// one).
     async fn change(
         &self,
         log: &impl CommandLog,
@@ -244,9 +235,8 @@ impl CatalogServer {
         Ok(version)
     }
 
-    /// Changes a topic's order configuration, the fixed list of queues to which producers map keys. Returns the
-    /// catalogs' change counter ([`Catalogs::sequence`]) after the change, or `None` if no catalog can store the
-    /// configuration now.
+    /// Returns the catalogs' change counter ([`Catalogs::sequence`]) after the change, or `None` if no catalog can
+    /// store the configuration now.
     pub(crate) async fn change_order(
         &self,
         log: &impl CommandLog,

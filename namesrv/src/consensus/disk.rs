@@ -45,7 +45,7 @@ pub trait LogFile: Debug + Send + Sync {
     fn sync(&self) -> io::Result<()>;
 }
 
-/// A real folder, locked until this value is dropped.
+/// The folder is locked until this value is dropped.
 #[derive(Debug)]
 pub(super) struct RealFolder {
     path: PathBuf,
@@ -53,7 +53,7 @@ pub(super) struct RealFolder {
 }
 
 impl RealFolder {
-    /// Opens and locks the folder, creating it if necessary. Fails with `WouldBlock` if another process holds the lock.
+    /// Creates the folder if necessary. Fails with `WouldBlock` if another process holds the lock.
     pub(super) fn open(path: &Path) -> io::Result<Self> {
         minimq_common::internal::create_private_folder(path)?;
         let handle = File::open(path)?;

@@ -14,7 +14,6 @@ use parking_lot::Mutex;
 
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 
-/// Tracks whether the disk of the Raft log is full.
 #[derive(Debug)]
 pub(super) struct DiskSpace {
     folder: PathBuf,
@@ -23,7 +22,6 @@ pub(super) struct DiskSpace {
     is_stopped: AtomicBool,
 }
 
-/// The state of the log file at the start of a write attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FileState {
     Intact,
@@ -40,7 +38,6 @@ impl DiskSpace {
         }
     }
 
-    /// The cause and the remedy, while the disk is full.
     pub(super) fn problem(&self) -> Option<String> {
         self.problem.lock().clone()
     }

@@ -1,9 +1,5 @@
-//! The latest heartbeat (a *report*) of each broker, from which the name servers elect the master of each broker *set*
-//! (the replicas with one broker name). This state is not replicated: every broker reports to every name server, so any
-//! of them can become the Raft leader at any time.
-//!
-//! Each election starts a new *epoch* of the set. A broker's *store* is the unique id of its data folder, which
-//! distinguishes two brokers that claim the same `brokerId`.
+//! The latest heartbeat of each broker. This state is not replicated: every broker reports to every name server, so any
+//! of them can become the leader at any time.
 //!
 //! The handler of a heartbeat calls these methods in order:
 //!
@@ -24,18 +20,15 @@ use super::suspicion::{FailoverWatch, MAX_HEARTBEAT_GAP_MS};
 /// Brokers by set and `brokerId`.
 #[derive(Debug)]
 pub struct Brokers {
-    /// A broker that was silent for longer counts as lost.
     pub(super) heartbeat_timeout_ms: i64,
     /// How many members each new set has, if that is known.
     pub(super) set_size: Option<usize>,
-    /// When the last heartbeat of any broker arrived.
     pub(super) last_report_ms: i64,
     /// Since when this name server has been receiving heartbeats without a long gap.
     pub(super) awake_since_ms: i64,
     pub(super) sets: BTreeMap<String, BTreeMap<i64, Broker>>,
     /// By set name: `(the set's epoch, the time in ms when this name server learned of it)`.
     pub(super) epochs: BTreeMap<String, (i64, i64)>,
-    /// The brokers that administrators want as masters.
     pub(super) requested_masters: BTreeMap<String, RequestedMaster>,
     /// The last logged reason why each set has no master.
     pub(super) no_master_reasons: BTreeMap<String, NoMasterReason>,
@@ -48,11 +41,9 @@ pub(super) struct RequestedMaster {
     pub(super) id: Option<i64>,
     /// The `brokerId` of the present master, and its epoch.
     pub(super) replaces: (i64, i64),
-    /// When the request expires.
     pub(super) until_ms: i64,
 }
 
-/// What a broker reported last.
 #[derive(Debug)]
 pub(super) struct Broker {
     pub(super) heartbeat: Heartbeat,
@@ -60,7 +51,6 @@ pub(super) struct Broker {
     /// then sets it again with `watch`.
     pub(super) failover_watch: Option<FailoverWatch>,
     pub(super) health: MemberHealth,
-    /// The broker counts as lost after this time, unless it reports again.
     alive_until_ms: i64,
     pub(super) member: Member,
     /// A master's proposal for the in-sync replicas: `(version of the list to replace, broker ids)`.
@@ -69,7 +59,6 @@ pub(super) struct Broker {
     duplicate: Option<DuplicateStore>,
 }
 
-/// What is known about a second store that reports with this broker's id and address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum DuplicateStore {
     /// The original store has been silent since the new one appeared, as after a disk replacement.
@@ -287,7 +276,6 @@ impl Brokers {
             .retain(|name, _| self.sets.contains_key(name));
     }
 
-    /// Whether the sender of this report is a master that an administrator wants to replace.
     pub(super) fn should_step_down(&self, report: &ReportMemberRequest<'_>, now: i64) -> bool {
         let requested = self.requested_masters.get(report.broker_name);
         requested.is_some_and(|requested| {
@@ -333,7 +321,6 @@ impl Brokers {
         })
     }
 
-    /// Whether a broker has reported recently.
     pub(super) fn is_alive(&self, set: &str, id: i64, now: i64) -> bool {
         let broker = self.sets.get(set).and_then(|brokers| brokers.get(&id));
         broker.is_some_and(|broker| broker.is_alive(now))

@@ -1,20 +1,17 @@
-//! Runs this name server as a member of the name servers' Raft group: bootstrap, membership changes, and the loop in
-//! which the leader elects the master of each broker *set* (a master and its slaves) from the brokers' heartbeats.
+//! Runs this name server as a member of the Raft group: bootstrap, membership changes, and the loop in which the leader
+//! elects masters.
 //!
 //! The group is bootstrapped from the setting `controllerDLegerPeers` only once all peers are reachable and have the
-//! same list, which prevents two separate groups. Afterwards the leader keeps the voters in line with that list. Peers
-//! exchange their identity and view of the group in a `Hello`.
+//! same list, which prevents two separate groups. Afterwards the leader keeps the voters in line with that list.
 //!
-//! A *slot* (`ServerId`) is a name in the list, such as `n0`. At first, a member's Raft id is its slot's number. A name
-//! server that has lost its log has also forgotten its votes, and could vote twice in a term under that id. So it
-//! returns as a new *incarnation*:
+//! A name server that has lost its log returns as a new incarnation:
 //!
 //! 1. `check_slot` finds that the leader has another member in this slot, and `rejoin_reason` is set.
 //! 2. `renew_when_needed` begins an empty log under a new Raft id, and `run` ends.
 //! 3. Once the new incarnation runs, the leader sees its id in a `Hello`. `change_voters` adds it as a learner, waits
 //!    until it has copied the log, and makes it a voter in place of the old id.
 //!
-//! `hello.member(slot)` is a peer's Raft id, so a peer is a new incarnation if that differs from `slot.0`.
+//! A peer is a new incarnation if its Raft id, `hello.member(slot)`, differs from `slot.0`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -40,9 +37,7 @@ pub(super) const ROUND_INTERVAL: Duration = Duration::from_millis(500);
 /// A broker's heartbeat starts the next round early, but no sooner than this, because each round checks all broker
 /// sets.
 const MIN_ROUND_INTERVAL: Duration = Duration::from_millis(25);
-/// Timeout for committing one change.
 pub(super) const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time for a new name server to copy the log.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 type Metrics = RaftMetrics<u64, ServerIdentity>;
@@ -67,14 +62,11 @@ impl ProblemLogger {
 }
 
 impl Consensus {
-    /// Runs this member of the group until `stop`.
     pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) {
         let ending = tokio::select! {
             biased;
             () = stop.cancelled() => return,
-            // This member must discard its log, and rejoin as a new incarnation.
             ending = self.renew_when_needed() => ending,
-            // Its log turns out to belong to another group than its peers'.
             ending = self.wait_until_superseded() => ending,
             reason = self.run_raft() => Ending::storage_failure(reason),
             // These two track whether this name server's routes may be stale, and never end.
@@ -95,12 +87,11 @@ impl Consensus {
         members.get_joint_config().len() == 1 && members.voter_ids().any(|id| id == self.raft_id)
     }
 
-    /// What keeps the members of the group from matching the list of peers.
     pub(crate) fn membership_problem(&self) -> Option<String> {
         self.membership_problem.lock().clone()
     }
 
-    /// Starts Raft and its background loops. Returns the reason if Raft stops.
+    /// Returns the reason if Raft stops.
     async fn run_raft(&self) -> String {
         let mut logger = ProblemLogger::default();
         while let Err(problem) = self.check_id_is_unique().await {
@@ -144,8 +135,7 @@ impl Consensus {
         }
     }
 
-    /// Periodically reconciles the group's membership with the peer list. This is separate from `run_rounds`, because
-    /// masters must be elected even while a new name server copies the log.
+    /// This is separate from `run_rounds`, because masters must be elected even while a new name server copies the log.
     async fn maintain_membership(
         &self,
         raft: &Raft<Types>,
@@ -161,8 +151,7 @@ impl Consensus {
     }
 
     /// In each round the leader commits what follows from the brokers' heartbeats. Followers only record when they
-    /// first saw each set's epoch (master term), which they need if they become leader. Returns the reason if Raft
-    /// stops.
+    /// first saw each set's epoch, which they need if they become leader. Returns the reason if Raft stops.
     async fn run_rounds(&self, raft: &Raft<Types>) -> String {
         let (mut metrics, mut leader) = (raft.metrics(), None);
         loop {
@@ -207,7 +196,7 @@ impl Consensus {
         }
     }
 
-    /// Makes the group's membership match the peer list. An error says what prevents that.
+    /// An error says what keeps the membership from matching the peer list.
     async fn reconcile_membership(
         &self,
         raft: &Raft<Types>,
@@ -243,7 +232,6 @@ impl Consensus {
                      remove the Raft log of each (controllerStorePath), and start them again. Then rebuild a catalog with `mqadmin cluster init`"
                 ));
             }
-            // All peers are new, so one of them initialises the group.
             if self.peers.ids().next() == Some(self.id) {
                 let initialized = raft.initialize(members_in(&hellos)).await;
                 initialized.map_err(|error| error.to_string())?;
@@ -276,7 +264,6 @@ impl Consensus {
         ))
     }
 
-    /// On the leader: starts a membership change if the voters differ from the peer list.
     async fn reconcile_voters(&self, raft: &Raft<Types>, metrics: &Metrics) -> Result<(), String> {
         let members = metrics.membership_config.membership();
         let slots: BTreeSet<ServerId> = members.voter_ids().map(ServerId::from_raft_id).collect();
@@ -330,7 +317,6 @@ impl Consensus {
         Ok(hellos)
     }
 
-    /// On the leader: changes the membership to match the peer list.
     async fn change_voters(
         &self,
         raft: &Raft<Types>,
@@ -343,8 +329,8 @@ impl Consensus {
             check_peers_support_incarnations(hellos)?;
         }
         let members = metrics.membership_config.membership();
-        // If the log has a catalog (a cluster's shared settings), every member must support catalogs. Pause catalog
-        // changes, so that the first one cannot be created between this check and adding the members.
+        // If the log has a catalog, every member must support catalogs. Pause catalog changes, so that the first one
+        // cannot be created between this check and adding the members.
         let catalog_pause_guard = self.catalog_server.pause_changes().await;
         if self.log.read(Content::has_catalog) {
             for (id, hello) in hellos {
@@ -353,7 +339,7 @@ impl Consensus {
                 checked.map_err(|refusal| refusal.remark)?;
             }
         }
-        // Add each new server as a learner. It must have an empty log.
+        // A new server joins as a learner, and must have an empty log.
         for (id, server) in &servers {
             if members.get_node(id) == Some(server) {
                 continue;
@@ -388,7 +374,6 @@ impl Consensus {
         {
             self.wait_for_learner(raft, *id).await?;
         }
-        // Remove the learners that no longer hold a slot, and then switch to the new voters.
         let obsolete_learners: BTreeSet<u64> = members
             .learner_ids()
             .filter(|id| !servers.contains_key(id))
@@ -430,15 +415,13 @@ impl Consensus {
         })
     }
 
-    /// The changes of broker sets that follow from the heartbeats received since this name server's start (time 0).
-    /// With `allows_unclean_election`, a broker that is not in sync may be elected.
+    /// This name server has listened to heartbeats since its start, which is time 0.
     fn pending_commands(&self) -> Vec<Command> {
         let (now_ms, mut brokers) = (self.now_ms(), self.brokers.lock());
         self.state_machine
             .read(|sets| brokers.news(sets, now_ms, 0, self.allows_unclean_election))
     }
 
-    /// On the leader: commits one command.
     pub(super) async fn write(&self, command: Command) -> Result<(), Refusal> {
         let Some(raft) = self.raft.get() else {
             return refuse("this name server is starting");
@@ -451,7 +434,6 @@ impl Consensus {
         Ok(())
     }
 
-    /// On the leader: commits the changes that follow from the brokers' reports.
     async fn commit_pending_commands(&self, raft: &Raft<Types>) {
         let commands = self.pending_commands();
         // `is_minority_of(0)` says that this Raft group has at most half of the configured peers. The rest may then
@@ -477,7 +459,6 @@ impl Consensus {
     }
 }
 
-/// The name servers that currently occupy the slots, by Raft id.
 fn members_in(hellos: &BTreeMap<ServerId, Hello>) -> BTreeMap<u64, ServerIdentity> {
     let members = hellos
         .iter()

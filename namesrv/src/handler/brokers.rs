@@ -1,5 +1,4 @@
-//! The name server's handlers for requests about brokers: registration, unregistration, data version, cluster info,
-//! topology and write permission (`RouteInfoManager` of RocketMQ 4.9.8).
+//! Handles the requests about brokers (`RouteInfoManager` of RocketMQ 4.9.8).
 
 use minimq_common::clock::Clock;
 use minimq_protocol::Command;
@@ -19,11 +18,9 @@ use minimq_remoting::Connection;
 
 use super::{HandlerResult, LockMode, Refusal, State, log_changes, log_changes_with, success};
 use crate::catalog;
-use crate::registry::{Registration, Unregistration};
+use crate::registry::{Registration, Registry, Unregistration};
 
 impl State {
-    /// Validates and stores a broker's registration. The brokers with one name form a broker set, whose master has
-    /// id 0. `lock_mode` says whether this thread may block on the registry's lock.
     pub(super) fn register(
         &self,
         request: &Command,
@@ -31,6 +28,76 @@ impl State {
         lock_mode: LockMode,
     ) -> HandlerResult {
         let header: RegisterBrokerRequest<'_> = request.header()?;
+        self.check_registration(request, &header)?;
+        let body = RegisterBrokerBody::from_registration(
+            &request.body,
+            header.compressed,
+            request.version,
+        )
+        .map_err(|error| Refusal::error(format!("Failed to decode RegisterBrokerBody: {error}")))?;
+        let table = &body.topic_config_serialize_wrapper;
+        let registration = Registration {
+            cluster: header.cluster_name,
+            broker: header.broker_name,
+            addr: header.broker_addr,
+            ha_server_addr: header.ha_server_addr,
+            id: header.broker_id,
+            version: table.data_version,
+            topics: &table.topic_config_table,
+            filter_servers: body.filter_server_list.as_deref(),
+            connection: connection.id(),
+        };
+        let clusters_with_catalog = self.clusters_with_catalog();
+        let has_catalog = clusters_with_catalog.contains(header.cluster_name);
+        let mut registry = self.registry(lock_mode)?;
+        let replaced_master = self.displaced_master(&header, &registry);
+        let registered = registry
+            .register_in_cluster(&registration, has_catalog, self.now_ms())
+            .map_err(|refused| {
+                let (broker, addr) = (header.broker_name, header.broker_addr);
+                tracing::warn!("registration of {broker} at {addr} refused: {refused}");
+                Refusal::error(refused)
+            })?;
+        if header.broker_id == 0 && request.ext.contains(MASTER_EPOCH) {
+            registry.restore_displaced_slave(header.broker_name, header.broker_addr);
+        }
+        self.record_fingerprint(header.broker_addr, request, &registry);
+        drop(registry);
+        if header.broker_id == 0 {
+            self.record_declarations(header.broker_name, request);
+        }
+        log_changes(&registered.changes);
+        self.track_broker_connection(connection);
+        let mut answer = success(request).with_header(&RegisterBrokerResponse {
+            ha_server_addr: registered.ha_server_addr.as_deref(),
+            master_addr: registered.master_addr.as_deref(),
+        });
+        // A mini-MQ broker sends `TAKES_PARTS` to ask whether partial registrations (single topics) are supported.
+        // RocketMQ's brokers do not send it, and get none of the extra fields.
+        if request.ext.get(TAKES_PARTS).is_some() {
+            answer = answer
+                .with_ext(TAKES_PARTS, "true")
+                .with_ext(NAME_SERVER_TIME, &Clock::system().now_ms().to_string());
+            if let Some(replaced) = replaced_master {
+                answer = answer.with_ext(REPLACED_MASTER, &replaced);
+            }
+        }
+        if self.config.get().return_order_topic_config_to_broker
+            && let Some(orders) = self.orders()
+        {
+            answer.body = orders.to_wire().into();
+        }
+        Ok(catalog::with_catalog_clusters(
+            answer,
+            clusters_with_catalog,
+        ))
+    }
+
+    fn check_registration(
+        &self,
+        request: &Command,
+        header: &RegisterBrokerRequest<'_>,
+    ) -> Result<(), Refusal> {
         let version = request.version;
         if version < 0 {
             return Err(Refusal::error(format!(
@@ -50,72 +117,47 @@ impl State {
                 header.broker_name
             )));
         }
-        let body = RegisterBrokerBody::from_registration(&request.body, header.compressed, version)
-            .map_err(|error| {
-                Refusal::error(format!("Failed to decode RegisterBrokerBody: {error}"))
-            })?;
-        let table = &body.topic_config_serialize_wrapper;
-        let registration = Registration {
-            cluster: header.cluster_name,
-            broker: header.broker_name,
-            addr: header.broker_addr,
-            ha_server_addr: header.ha_server_addr,
-            id: header.broker_id,
-            version: table.data_version,
-            topics: &table.topic_config_table,
-            filter_servers: body.filter_server_list.as_deref(),
-            connection: connection.id(),
-        };
-        // A catalog holds the cluster-wide settings, such as topics and groups. Not every cluster has one.
-        let clusters_with_catalog = self.clusters_with_catalog();
-        let has_catalog = clusters_with_catalog.contains(header.cluster_name);
-        let mut registry = self.registry(lock_mode)?;
-        // If this master displaces another master that is still registered, the answer reports the displaced master's
-        // address.
+        Ok(())
+    }
+
+    /// The address of another master of the set that is still registered, if the sender is a master.
+    fn displaced_master(
+        &self,
+        header: &RegisterBrokerRequest<'_>,
+        registry: &Registry,
+    ) -> Option<String> {
         let previous_master = self
             .view
             .directory()
             .brokers
             .get(header.broker_name)
             .and_then(|broker| broker.data().broker_addrs.remove(&0));
-        let replaced_master = previous_master.filter(|addr| {
+        previous_master.filter(|addr| {
             header.broker_id == 0 && addr != header.broker_addr && registry.is_live(addr)
-        });
-        let registered = registry
-            .register_in_cluster(&registration, has_catalog, self.now_ms())
-            .map_err(|refused| {
-                let (broker, addr) = (header.broker_name, header.broker_addr);
-                tracing::warn!("registration of {broker} at {addr} refused: {refused}");
-                Refusal::error(refused)
-            })?;
-        if header.broker_id == 0 && request.ext.contains(MASTER_EPOCH) {
-            registry.restore_displaced_slave(header.broker_name, header.broker_addr);
+        })
+    }
+
+    /// A master declares whether its set admits any client, the address of its load balancer, and the address that it
+    /// advertises.
+    fn record_declarations(&self, set: &str, request: &Command) {
+        if request.ext.contains(OPEN_ACCESS_FIELD) {
+            self.open_sets.write().insert(set.to_owned());
+        } else {
+            self.open_sets.write().remove(set);
         }
-        // The fingerprint lets clients tell apart brokers that have had the same name and address.
-        self.record_fingerprint(header.broker_addr, request, &registry);
-        drop(registry);
-        // A master also declares whether its set admits any client, the address of its load balancer, and the address
-        // that it advertises.
-        if header.broker_id == 0 {
-            if request.ext.contains(OPEN_ACCESS_FIELD) {
-                self.open_sets.write().insert(header.broker_name.to_owned());
-            } else {
-                self.open_sets.write().remove(header.broker_name);
-            }
-            for (addresses, field) in [
-                (&self.master_addresses, MASTER_ADDRESS_FIELD),
-                (&self.access_addresses, ACCESS_ADDRESS),
-            ] {
-                let mut addresses = addresses.write();
-                match request.ext.get(field) {
-                    Some(address) => {
-                        addresses.insert(header.broker_name.to_owned(), address.to_owned())
-                    }
-                    None => addresses.remove(header.broker_name),
-                };
-            }
+        for (addresses, field) in [
+            (&self.master_addresses, MASTER_ADDRESS_FIELD),
+            (&self.access_addresses, ACCESS_ADDRESS),
+        ] {
+            let mut addresses = addresses.write();
+            match request.ext.get(field) {
+                Some(address) => addresses.insert(set.to_owned(), address.to_owned()),
+                None => addresses.remove(set),
+            };
         }
-        log_changes(&registered.changes);
+    }
+
+    fn track_broker_connection(&self, connection: &Connection) {
         self.broker_connections
             .insert(connection.id(), connection.clone());
         if connection.is_closed() {
@@ -123,31 +165,6 @@ impl State {
             self.broker_connections.remove(&connection.id());
             self.connection_closed(connection.id());
         }
-        let mut answer = success(request).with_header(&RegisterBrokerResponse {
-            ha_server_addr: registered.ha_server_addr.as_deref(),
-            master_addr: registered.master_addr.as_deref(),
-        });
-        // A mini-MQ broker sends `TAKES_PARTS` to ask whether partial registrations (single topics) are supported.
-        // RocketMQ's brokers do not send it, and get none of the extra fields.
-        if request.ext.get(TAKES_PARTS).is_some() {
-            answer = answer
-                .with_ext(TAKES_PARTS, "true")
-                .with_ext(NAME_SERVER_TIME, &Clock::system().now_ms().to_string());
-            if let Some(replaced) = replaced_master {
-                answer = answer.with_ext(REPLACED_MASTER, &replaced);
-            }
-        }
-        // The body carries the queue lists of ordered topics.
-        if self.config.get().return_order_topic_config_to_broker
-            && let Some(orders) = self.orders()
-        {
-            answer.body = orders.to_wire().into();
-        }
-        // Tell the broker which clusters have a catalog.
-        Ok(catalog::with_catalog_clusters(
-            answer,
-            clusters_with_catalog,
-        ))
     }
 
     pub(super) fn unregister(
@@ -203,7 +220,6 @@ impl State {
         } else {
             Flavour::Fastjson
         };
-        // Absent sets are broker sets that have recently lost their last registered broker.
         let info = if request.ext.get(WITH_ABSENT_SETS).is_some() {
             self.view.cluster_info_with_absent_sets()
         } else {
@@ -212,8 +228,7 @@ impl State {
         self.add_fingerprints(request, success(request).with_body(info.to_json(flavour)))
     }
 
-    /// The registered broker sets with their members and filter servers. The result is marked as in doubt if this name
-    /// server has just started, or may have missed an election.
+    /// The result is marked as in doubt if this name server has just started, or may have missed an election.
     pub(super) fn topology(&self) -> Topology {
         let sets = self.view.cluster_info().broker_addr_table;
         let mut topology = Topology::default();

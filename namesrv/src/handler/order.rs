@@ -1,6 +1,5 @@
-//! Reads and writes order configurations: the fixed queue lists of ordered topics, such as `broker-a:4;broker-b:4`. If
-//! the topic is in a catalog (a cluster's replicated settings), its configuration is stored there. Otherwise it is in
-//! this name server's local KV file.
+//! Reads and writes order configurations. If the topic is in a catalog, its configuration is stored there. Otherwise it
+//! is in this name server's local KV file.
 
 use minimq_protocol::body::KvTable;
 use minimq_protocol::internal::catalog::map;
@@ -95,7 +94,7 @@ impl State {
         }
     }
 
-    /// Sends a change to the Raft leader. Returns whether a catalog has taken it.
+    /// Returns whether a catalog has taken the change.
     fn store_in_catalog(&self, topic: &str, change: OrderChange) -> Result<bool, map::Refusal> {
         match self
             .consensus

@@ -1,6 +1,5 @@
-//! The proxy's handlers of the producers' gRPC calls: `SendMessage`, `EndTransaction` and `RecallMessage`. For a send,
-//! the proxy validates the messages, chooses the queue, and retries where that is safe. A `Broker` in a route is a
-//! broker set: a master and its slaves.
+//! Handles the producers' calls: `SendMessage`, `EndTransaction` and `RecallMessage`. For a send, the proxy validates
+//! the messages, chooses the queue, and retries where that is safe.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -37,7 +36,6 @@ const MESSAGES_FIELD: u32 = 1;
 /// Approximate size of one message's result in the response, excluding its id.
 const RESULT_BYTES: usize = 32;
 
-/// Where one message of a send is stored.
 pub(crate) struct Stored {
     /// For a duplicate, the id of its original.
     pub(crate) id: String,
@@ -46,7 +44,6 @@ pub(crate) struct Stored {
     pub(crate) is_duplicate: bool,
 }
 
-/// The result of a send.
 pub(crate) struct Sent {
     pub(crate) broker: String,
     pub(crate) messages: Vec<Stored>,
@@ -56,7 +53,6 @@ pub(crate) struct Sent {
     recall_handle: String,
 }
 
-/// Handles `SendMessage`. `charge` is the request's share of the proxy's memory limit.
 pub(crate) async fn send(
     call: &Call,
     request: Bytes,
@@ -79,7 +75,6 @@ pub(crate) async fn send(
     })
 }
 
-/// Checks the messages' type against the topic, and sends them to a broker.
 pub(crate) async fn store(call: &Call, send: ValidatedSend) -> Result<Sent> {
     let ValidatedSend {
         topic,
@@ -103,28 +98,7 @@ pub(crate) async fn store(call: &Call, send: ValidatedSend) -> Result<Sent> {
     {
         rules = Box::pin(call.refresh_description(&topic)).await?.1.rules;
     }
-    let only_type = rules.only_type;
-    if first.message_type == message_type::PRIORITY && only_type != Some(first.message_type) {
-        let reason = format!(
-            "topic {topic} has no priorities: use another topic, or `mqadmin topic alter {topic} --set message.type=PRIORITY`"
-        );
-        return Err(Refusal::new(
-            code::MESSAGE_PROPERTY_CONFLICT_WITH_TYPE,
-            reason,
-        ));
-    }
-    if let Some((_, name)) = message_type::ALL
-        .iter()
-        .find(|(kind, _)| Some(*kind) == only_type && *kind != first.message_type)
-    {
-        let reason = format!(
-            "topic {topic} takes only messages of type {name}: use another topic, or `mqadmin topic alter {topic} --set message.type=MIXED`"
-        );
-        return Err(Refusal::new(
-            code::MESSAGE_PROPERTY_CONFLICT_WITH_TYPE,
-            reason,
-        ));
-    }
+    check_message_type(&topic, rules.only_type, first.message_type)?;
     let is_transactional = first.message_type == message_type::TRANSACTION;
     let mut may_be_stored = false;
     let sending = send_with_retries(call, &topic, rules, &messages, &mut may_be_stored);
@@ -170,12 +144,44 @@ pub(crate) async fn store(call: &Call, send: ValidatedSend) -> Result<Sent> {
             is_duplicate: false,
         });
     let mut entries: Vec<_> = entries.collect();
-    // With deduplication, the offsets need not be consecutive. The broker then lists where each message is stored, and
-    // a duplicate gets the offset and id of its original.
-    let placements = placements
-        .unwrap_or_default()
-        .split(',')
-        .map_while(Placement::parse);
+    apply_placements(&mut entries, placements.unwrap_or_default());
+    Ok(Sent {
+        broker,
+        messages: entries,
+        transaction_id,
+        recall_handle: stored.recall_handle.unwrap_or_default().to_owned(),
+    })
+}
+
+fn check_message_type(topic: &str, only_type: Option<i32>, sent_type: i32) -> Result<()> {
+    if sent_type == message_type::PRIORITY && only_type != Some(sent_type) {
+        let reason = format!(
+            "topic {topic} has no priorities: use another topic, or `mqadmin topic alter {topic} --set message.type=PRIORITY`"
+        );
+        return Err(Refusal::new(
+            code::MESSAGE_PROPERTY_CONFLICT_WITH_TYPE,
+            reason,
+        ));
+    }
+    if let Some((_, name)) = message_type::ALL
+        .iter()
+        .find(|(kind, _)| Some(*kind) == only_type && *kind != sent_type)
+    {
+        let reason = format!(
+            "topic {topic} takes only messages of type {name}: use another topic, or `mqadmin topic alter {topic} --set message.type=MIXED`"
+        );
+        return Err(Refusal::new(
+            code::MESSAGE_PROPERTY_CONFLICT_WITH_TYPE,
+            reason,
+        ));
+    }
+    Ok(())
+}
+
+/// With deduplication, the offsets need not be consecutive. The broker then lists where each message is stored, and a
+/// duplicate gets the offset and id of its original.
+fn apply_placements(entries: &mut [Stored], list: &str) {
+    let placements = list.split(',').map_while(Placement::parse);
     for (entry, placement) in entries.iter_mut().zip(placements) {
         *entry = Stored {
             id: placement.id_for(&entry.id).to_owned(),
@@ -184,12 +190,6 @@ pub(crate) async fn store(call: &Call, send: ValidatedSend) -> Result<Sent> {
             is_duplicate: placement.first_key.is_some(),
         };
     }
-    Ok(Sent {
-        broker,
-        messages: entries,
-        transaction_id,
-        recall_handle: stored.recall_handle.unwrap_or_default().to_owned(),
-    })
 }
 
 /// Replaces `MESSAGE_BODY_EMPTY` for the Rust SDK. Its version 5.0.0 does not know that code, and panics on unknown
@@ -343,7 +343,6 @@ async fn send_with_retries(
 ) -> Result<(String, Command)> {
     let first = &messages[0];
     let mut route = call.route(topic).await?;
-    // The brokers that have refused for a reason of their own, such as a full disk.
     let mut refusing_brokers = Vec::new();
     // For topics with deduplication: the broker set of an attempt whose outcome is unknown. That set may have stored
     // the messages, and only it would recognise a retry as a duplicate, so all retries must go there.
@@ -386,7 +385,6 @@ async fn send_with_retries(
                 }
                 refusal
             }
-            // Try another broker at once, unless a FIFO message group ties the message to its queue.
             Ok((broker, Err(refusal)))
                 if refusal.retry == Retry::Elsewhere && first.message_group.is_none() =>
             {
@@ -417,7 +415,6 @@ async fn send_with_retries(
             refusing_brokers.clear();
             continue;
         }
-        // Returns the refusal as an error unless it can be retried in time.
         route = call.backoff_and_refresh_route(topic, refusal).await?;
     }
 }
@@ -478,7 +475,6 @@ fn jump_hash(key: i32, count: i32) -> i32 {
     bucket as i32
 }
 
-/// Picks a queue round-robin, preferring brokers with a healthy master.
 fn next_queue<'r>(
     call: &Call,
     route: &'r Route,

@@ -1,5 +1,4 @@
-//! Polls the name servers for the cluster's topology: its servers, and which brokers are masters. The *gateway*, the
-//! part of the proxy that relays RocketMQ's remoting protocol, needs it to know where to send requests.
+//! Polls the name servers for the cluster's topology: its servers, and which brokers are masters.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -20,7 +19,6 @@ pub(super) type TopologyResult = Result<Arc<Topology>, String>;
 pub(super) struct TopologyWatch {
     client: Client,
     pub(super) name_servers: Vec<String>,
-    /// The index of the name server to ask first.
     preferred: AtomicUsize,
     /// When the last complete fetch began. Locked during a fetch.
     last_fetch_start: Mutex<Option<Instant>>,
@@ -83,7 +81,6 @@ impl TopologyWatch {
         }
     }
 
-    /// Asks the name servers in turn until one gives a reliable topology, and publishes it.
     async fn fetch(&self) {
         let called = Instant::now();
         let mut last_fetch_start = self.last_fetch_start.lock().await;

@@ -20,14 +20,13 @@ use crate::calls::link::ConnectionContext;
 use crate::http::error::{Error, ErrorName, Result};
 use crate::sessions::member::{Identity, Member};
 
-/// The client's end of a connection.
 #[derive(Clone, Copy)]
 pub(crate) struct Peer {
     pub(crate) address: SocketAddr,
     pub(crate) is_encrypted: bool,
 }
 
-/// Begins the call of a request. `group` is empty for a send.
+/// `group` is empty for a send.
 pub(super) fn begin_call(
     connection: &ConnectionContext,
     peer: Peer,

@@ -1,7 +1,6 @@
-//! The proxy's sessions, one for each gRPC producer or consumer, and the handler of the requests that brokers send to a
-//! session. A session has its own connection to each broker that it uses, so brokers list it like any other client.
-//! It *lingers* (is kept) for a while after the client's connections end, because a load balancer may open a new
-//! connection for each call.
+//! Sessions, and the handler of the requests that brokers send to them. A session has its own connection to each broker
+//! that it uses, so brokers list it like any other client. It *lingers* for a while after the client's connections end,
+//! because a load balancer may open a new connection for each call.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -22,11 +21,8 @@ use crate::wire::status::{Refusal, Result, code};
 
 pub(crate) struct Session {
     sessions: Weak<Sessions>,
-    /// The client's identity and state.
     pub(crate) member: Arc<Member>,
-    /// This session's connections to the brokers.
     pub(crate) brokers: Client,
-    /// The round-robin counter for choosing a queue to send to.
     pub(crate) queue_counter: AtomicUsize,
 }
 
@@ -34,7 +30,6 @@ impl Drop for Session {
     fn drop(&mut self) {
         if let Some(sessions) = self.sessions.upgrade() {
             let mut all = sessions.all.lock();
-            // Remove the entry, unless a new session of the same client has replaced it.
             if all
                 .get(&self.member.identity)
                 .is_some_and(|known| known.strong_count() == 0)
@@ -45,7 +40,7 @@ impl Drop for Session {
     }
 }
 
-/// The registry of sessions. A session lives while a connection or a call holds a reference to it, or while it lingers.
+/// A session lives while a connection or a call holds a reference to it, or while it lingers.
 pub(crate) struct Sessions {
     all: Mutex<HashMap<Identity, Weak<Session>>>,
     /// The lingering sessions, each with the time when its last connection ended. Never lock this while holding `all`,
@@ -109,7 +104,6 @@ impl Sessions {
         }
     }
 
-    /// Returns the client's session, and creates it if there is none.
     pub(crate) fn open(
         self: &Arc<Self>,
         identity: &Identity,
@@ -147,7 +141,6 @@ impl Sessions {
         Ok(session)
     }
 
-    /// The number of clients that have set a namespace which the proxy ignores.
     pub(crate) fn ignored_namespace_count(&self) -> usize {
         let members = self.members().into_iter();
         members
@@ -164,7 +157,6 @@ impl Sessions {
     }
 }
 
-/// Handles the requests that brokers send to one client.
 struct BrokerRequests {
     member: Arc<Member>,
     sessions: Weak<Sessions>,

@@ -67,15 +67,14 @@ async fn accept(
     }
 }
 
-/// Determines the client's real address, and then serves the connection. `permit` is `None` if the connection exceeds
-/// the limit.
+/// `permit` is `None` if the connection exceeds the limit.
 async fn serve(
     proxy: Arc<ProxyState>,
     stream: TcpStream,
     peer: SocketAddr,
     permit: Option<OwnedSemaphorePermit>,
 ) {
-    // The socket was accepted on another thread. Re-register it with this thread's runtime.
+    // The socket was accepted on another thread, with another runtime.
     let mut stream = match stream.into_std().and_then(TcpStream::from_std) {
         Ok(stream) => stream,
         Err(error) => return tracing::warn!(%error, "the proxy cannot accept connections"),
@@ -93,7 +92,6 @@ async fn serve(
         .await
     {
         Some(Ok(Some(client))) => protocols::serve(proxy, stream, client, permit).await,
-        // The PROXY header is not acceptable. Warn at most once per `warning_interval`.
         Some(Err(error))
             if is_due(
                 &proxy.last_header_warning,

@@ -15,7 +15,6 @@ use crate::wire::{HealthCheckRequest, HealthCheckResponse, SERVICE, serving_stat
 
 pub(super) const MAX_REQUEST_BYTES: usize = 1 << 10;
 
-/// Handles a call of the method `Check` or `Watch`.
 pub(super) async fn answer(
     connection: &Arc<Connection>,
     method: &str,
@@ -62,7 +61,6 @@ fn status_of(proxy: &ProxyState) -> i32 {
     }
 }
 
-/// Streams the current status, and then every change until the proxy stops.
 fn watch(connection: Arc<Connection>, is_known_service: bool) -> Frames {
     let changes = stream::unfold((connection, None), move |(connection, last)| async move {
         let proxy = &connection.proxy;
@@ -89,7 +87,6 @@ fn watch(connection: Arc<Connection>, is_known_service: bool) -> Frames {
             if has_stopped {
                 return None;
             }
-            // Poll the status periodically, but wake at once when the proxy begins to drain or to stop.
             let _ = timeout(
                 context.timings.health_watch,
                 next_shutdown_stage.cancelled(),

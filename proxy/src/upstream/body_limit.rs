@@ -16,7 +16,6 @@ const MAX_POSSIBLE_LIMIT: usize = 16_000_000;
 pub(crate) struct BodyLimit {
     /// The proxy's own `maxMessageSize` if it is set, and otherwise the highest possible value.
     ceiling: usize,
-    /// The limit of each broker, by address.
     broker_limits: Mutex<HashMap<Arc<str>, usize>>,
     current: AtomicUsize,
 }
@@ -40,7 +39,6 @@ impl BodyLimit {
         self.current.load(Ordering::Relaxed)
     }
 
-    /// Whether a broker's report could still raise the limit.
     pub(crate) fn can_grow(&self) -> bool {
         self.get() < self.ceiling
     }

@@ -1,5 +1,4 @@
-//! Creates the clients with which the gRPC proxy reaches brokers over RocketMQ's TCP protocol, and limits the total
-//! bytes in their send queues.
+//! Creates the clients with which the proxy reaches brokers, and limits the total bytes in their send queues.
 
 use std::sync::Arc;
 
@@ -15,7 +14,6 @@ const SMALL_BODY_BYTES: usize = 16 << 10;
 
 pub(crate) struct Connector {
     tls: ClientTls,
-    /// Opens in-memory connections to brokers that run in the proxy's process.
     pub(crate) local_brokers: Option<Dialer>,
     /// The capacity of `outbox` in bytes: the setting `grpcMaxPendingBytes`.
     limit: u64,
@@ -46,7 +44,7 @@ impl Connector {
         }
     }
 
-    /// Creates a client. `request_handler` serves the requests that brokers send to it.
+    /// `request_handler` serves the requests that brokers send to it.
     pub(crate) fn client(
         &self,
         request_handler: Arc<dyn ServerRequests>,
@@ -59,7 +57,6 @@ impl Connector {
             .client(config, request_handler, self.local_brokers.clone())
     }
 
-    /// Refuses a large body while the send queues are full.
     pub(crate) fn check_room_for(&self, body_len: usize) -> Result<()> {
         if body_len <= SMALL_BODY_BYTES || !self.outbox.is_full() {
             return Ok(());

@@ -1,6 +1,5 @@
 //! Validates gRPC messages and converts them to the broker's format, and converts stored records back to gRPC messages.
-//! The broker's format is that of RocketMQ's original remoting protocol, so gRPC clients and remoting clients can read
-//! each other's messages.
+//! SDKs and classic clients can therefore read each other's messages.
 
 use std::borrow::Cow;
 use std::io::Read;
@@ -61,7 +60,6 @@ const MAX_MESSAGE_GROUP_BYTES: usize = 63;
 const MAX_FIRST_TRANSACTION_CHECK_DELAY_MS: i64 = 3_600_000;
 /// The limit for a message id, a host name and a trace context.
 const MAX_TEXT_BYTES: usize = 1024;
-/// The protobuf field number of `Message::body`.
 const BODY_FIELD: u32 = 4;
 /// An upper bound on the encoded size of a valid message without its body.
 const MAX_NON_BODY_BYTES: usize = 128 << 10;
@@ -113,8 +111,8 @@ pub(crate) fn decode(encoded: Bytes) -> Result<Message> {
     prost::Message::decode(encoded).map_err(malformed_request)
 }
 
-/// Validates a message and converts it for a send. `charge` tracks the request's memory use, and already covers the
-/// encoded bytes; this adds the size of the result and the growth of the body by decompression.
+/// Validates a message and converts it for a send. `charge` already covers the encoded bytes; this adds the size of the
+/// result and the growth of the body by decompression.
 pub(crate) fn validate(
     topic: &str,
     message: Message,

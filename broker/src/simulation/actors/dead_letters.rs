@@ -1,6 +1,4 @@
-//! Actors (client tasks) of the broker simulation that read and replay a group's dead letters, as an operator would.
-//! They update the model, which tracks the messages that each group must still get. `None` means that an actor gave up,
-//! for example after a failed request.
+//! Actors that read and replay a group's dead letters, as an operator would.
 
 use minimq_protocol::code::request;
 use minimq_protocol::header::{
@@ -16,7 +14,6 @@ use crate::simulation::now_ms;
 use super::ConsumeStyle;
 use super::pulls::{Pulled, QueueReader};
 
-/// The consumer group that operators use to inspect messages.
 pub(in crate::simulation) const INSPECTOR_GROUP: &str = "Inspector";
 
 impl Client {
@@ -28,7 +25,6 @@ impl Client {
             queue_id: 0,
         };
         let pulled = self.pull_at(reader, offset, ConsumeStyle::Reliable).await?;
-        // Each simulated message is identified by its sequence number.
         for number in pulled.records.iter().filter_map(number_of) {
             self.model.get().consumption_mut(group, number).is_finished = true;
         }
@@ -36,7 +32,6 @@ impl Client {
     }
 }
 
-/// Reads the group's whole dead-letter queue, unless another actor is reading it.
 pub(super) async fn read(mut client: Client, group: &'static str) -> Option<()> {
     let _guard = client.try_lock(&name::dlq_topic(group))?;
     let mut pulled = client.pull_dead_letters(group, 0).await?;

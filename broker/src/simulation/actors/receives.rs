@@ -1,10 +1,8 @@
-//! The POP ("receive") consumers of the broker simulation, which call the broker directly or as gRPC SDKs do through a
-//! proxy. *Flaky* consumers extend invisible times, request retries and abandon messages; *reliable* ones acknowledge
-//! everything. Consumers behind a proxy also lose answers.
+//! The receiving consumers, which call the broker directly or as gRPC SDKs do through a proxy. Flaky consumers extend
+//! invisible times, request retries and abandon messages. Consumers behind a proxy also lose answers.
 //!
-//! They check against the *model*, the simulation's expected state, that a message is not redelivered while it is
-//! invisible or after its acknowledgement, and that order is kept. An action returns `None` if it ended early, which is
-//! no test failure.
+//! They check that a message is not redelivered while it is invisible or after its acknowledgement, and that order is
+//! kept.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +36,6 @@ const DIRECT_DEADLINE_SLACK_MS: i64 = 10_000;
 /// The invisible time for reliable consumers, and for messages that the broker renews automatically.
 const LONG_INVISIBLE_MS: i64 = 2_000;
 
-/// Identifies a stored message within one consumer group.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct DeliveryKey {
     group: &'static str,
@@ -61,7 +58,6 @@ struct OrderingKey {
 
 #[derive(Default)]
 pub(in crate::simulation) struct ReceiveState {
-    /// When each acknowledgement was confirmed.
     acknowledged_ms: BTreeMap<DeliveryKey, i64>,
     leases: BTreeMap<DeliveryKey, Lease>,
     /// The commit log offset of the last delivered message of each sequence.
@@ -88,7 +84,6 @@ struct Consumer {
 }
 
 struct Delivery {
-    /// The message's index in the model.
     message_index: usize,
     key: DeliveryKey,
     handle: ReceiptHandle<'static>,
@@ -130,6 +125,37 @@ impl Consumer {
             .with_header(&header)
     }
 
+    fn deadline_slack_ms(self) -> i64 {
+        if self.group == ORDERED_GROUP && self.sdk_client.is_none() {
+            DIRECT_DEADLINE_SLACK_MS
+        } else {
+            PROXY_DEADLINE_SLACK_MS
+        }
+    }
+
+    fn check_batch(self, records: &[MessageView], purged_below: i64) {
+        let Self { group, topic, .. } = self;
+        // Leave out retried messages, which appear under queue ids beyond those of any topic.
+        let topic_records = || {
+            records
+                .iter()
+                .filter(|record| record.queue_id() < MAX_QUEUES)
+        };
+        assert!(
+            topic_records().all(|record| record.physical_offset() >= purged_below),
+            "{group} receives a purged message"
+        );
+        // `DEDUP_TOPIC` is also a priority topic: higher queue ids must come first.
+        let is_by_priority = topic == DEDUP_TOPIC && group != ORDERED_GROUP;
+        assert!(
+            !is_by_priority
+                || topic_records()
+                    .rev()
+                    .is_sorted_by_key(|record| record.queue_id()),
+            "a lower priority comes first"
+        );
+    }
+
     /// Whether the group never pulls. A group that also pulls rewinds to its oldest unacknowledged message, so it may
     /// see redeliveries.
     fn only_receives(self) -> bool {
@@ -138,8 +164,6 @@ impl Consumer {
 }
 
 impl Client {
-    /// Sends one POP request, checks the answer, and records its deliveries in the model. Returns `None` if the request
-    /// does not succeed.
     async fn receive(
         &mut self,
         consumer: Consumer,
@@ -182,12 +206,7 @@ impl Client {
         let late_ms =
             now_ms() - started_ms - header.poll_time - (self.stalled_ms() - stalled_before);
         assert!(
-            late_ms
-                <= if group == ORDERED_GROUP && consumer.sdk_client.is_none() {
-                    DIRECT_DEADLINE_SLACK_MS
-                } else {
-                    PROXY_DEADLINE_SLACK_MS
-                },
+            late_ms <= consumer.deadline_slack_ms(),
             "a receive of {group} is answered {late_ms} ms after its deadline"
         );
         let answer = answer.ok()?;
@@ -198,25 +217,7 @@ impl Client {
             ..
         } = answer.header().unwrap();
         let records = Vec::from_iter(split_records(answer.body.clone()).map(Result::unwrap));
-        // Leave out retried messages, which appear under queue ids beyond those of any topic.
-        let topic_records = || {
-            records
-                .iter()
-                .filter(|record| record.queue_id() < MAX_QUEUES)
-        };
-        assert!(
-            topic_records().all(|record| record.physical_offset() >= purged_below),
-            "{group} receives a purged message"
-        );
-        // `DEDUP_TOPIC` is also a priority topic: higher queue ids must come first.
-        let is_by_priority = topic == DEDUP_TOPIC && group != ORDERED_GROUP;
-        assert!(
-            !is_by_priority
-                || topic_records()
-                    .rev()
-                    .is_sorted_by_key(|record| record.queue_id()),
-            "a lower priority comes first"
-        );
+        consumer.check_batch(&records, purged_below);
         let deliveries = records.iter().map(|record| {
             let message_index = self.model.get().record_delivery(group, record);
             let key = DeliveryKey {
@@ -278,7 +279,6 @@ impl Client {
         );
     }
 
-    /// Panics if a later message of the same message group was already delivered.
     fn check_order(&self, topic: &'static str, record: &MessageView) {
         let message_group = record
             .properties()
@@ -313,7 +313,6 @@ impl Client {
             .remove(&delivery.key);
     }
 
-    /// Acknowledges a message. A flaky consumer may instead abandon it or request a retry.
     async fn settle(mut self, consumer: Consumer, mut delivery: Delivery) -> Option<()> {
         if consumer.style == ConsumeStyle::Flaky {
             if !consumer.auto_renews && self.one_in(4) {
@@ -328,7 +327,6 @@ impl Client {
                     return None;
                 }
                 0 => return None,
-                // Ask for a retry in 100 ms.
                 1 => {
                     self.release_lease(&delivery);
                     return self
@@ -422,7 +420,6 @@ impl Client {
     /// as long as that connection is open.
     async fn run_consumer(mut self, consumer: Consumer) -> Option<()> {
         let mut receiver = self.with_dedicated_connection().await?;
-        // A flaky consumer handles one batch. A reliable one goes on until a receive does not succeed.
         while self
             .receive_and_settle(&mut receiver, consumer)
             .await
@@ -451,7 +448,6 @@ impl Client {
     }
 }
 
-/// Runs a flaky consumer of a random group and topic. Groups that are listed twice are chosen twice as often.
 pub(super) async fn receive(mut client: Client) -> Option<()> {
     let consumer = Consumer {
         group: client.rng.choice([
@@ -472,7 +468,6 @@ pub(super) async fn receive(mut client: Client) -> Option<()> {
     client.run_consumer(consumer).await
 }
 
-/// Consumes the group's remaining messages with a reliable consumer, unless one is already running.
 pub(super) async fn drain(client: Client, group: &'static str, topic: &'static str) -> Option<()> {
     let _guard = client.try_lock(&format!("{group} {topic}"))?;
     client

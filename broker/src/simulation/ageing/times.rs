@@ -1,8 +1,5 @@
-//! Time-related steps of the broker simulation's retention ("ageing") test: time passes, wall clocks jump ("step"), and
-//! an operator recovers expired messages. No step may make a message expire early.
-//!
-//! `self.set()` is the simulated broker set (a master and its slaves), and `self.model` predicts which messages must
-//! still be readable.
+//! Episodes in which time passes, wall clocks jump ("step"), and an operator recovers expired messages. No step may
+//! make a message expire early.
 
 use std::time::Duration;
 
@@ -19,7 +16,6 @@ impl Ageing<'_> {
         (0..TICKS_PER_CLOCK_CHECK).for_each(|_| self.world.tick());
     }
 
-    /// Advances the true time, in the model and on all hosts.
     pub(super) fn elapse(&mut self, time_ms: i64) {
         self.broker_set()
             .log_event(format!("{} minutes elapse", time_ms / MINUTE_MS));
@@ -43,7 +39,6 @@ impl Ageing<'_> {
         self.model.retention_ms() * self.rng.i64(2..10)
     }
 
-    /// Advances the time to five minutes before the oldest message expires.
     pub(super) fn approach_expiry(&mut self) {
         self.wait_until_archived();
         self.inject_fault();
@@ -102,8 +97,6 @@ impl Ageing<'_> {
         self.model.recover(hours);
     }
 
-    /// Advances the time beyond retention, and checks that all messages expire and that their archive objects are
-    /// deleted.
     pub(super) fn expire_all(&mut self) {
         self.elapse(self.model.until_all_are_gone_ms());
         self.read_until_settled();

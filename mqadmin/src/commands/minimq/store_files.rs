@@ -1,6 +1,5 @@
 //! `storeVerify` and `storeDump`, which read a broker's store directly from disk. The first checks the commit log, the
-//! journal (the metadata changes in that log), the consume queues and the index; each inconsistency is a *finding*. The
-//! second prints the records.
+//! journal, the consume queues and the index; each inconsistency is a *finding*. The second prints the records.
 
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
@@ -11,7 +10,7 @@ use minimq_journal::JournalCheck;
 use minimq_protocol::message::RecordRef;
 use minimq_protocol::name::JOURNAL_TOPIC;
 use minimq_store::internal::{obstacles_to_start, verify_and_show};
-use minimq_store::verify::{ReaderOptions, StoreReader};
+use minimq_store::verify::{ReaderOptions, StoreReader, VerifyReport};
 use minimq_store::{RecoveryProgress, StoreError};
 use serde_json::{Value, json};
 
@@ -156,7 +155,7 @@ fn verify(store: &Store) -> Outcome {
         .chain(listed_other_findings())
         .collect();
     // Some findings are normal after a crash, or in a copy of a running store, and a broker repairs them at startup.
-    // `damage` returns the others, the real corruption: a capped list, and their total.
+    // `damage` returns the others, the real damage: a capped list, and their total.
     let (corruption, corruption_total) = report.findings.damage();
     let corruption: Vec<String> = corruption
         .iter()
@@ -178,29 +177,7 @@ fn verify(store: &Store) -> Outcome {
         "journal": { "records": journal.records(), "gaps": journal_findings.len() },
         "findings": findings, "findingsTotal": report.findings.total + other_findings.len() as u64,
     });
-    let length = u64::try_from(end - report.log_min.get()).unwrap_or(0);
-    let matching = |count| text::count_as(count, "entry that matches", "entries that match");
-    let mut out = Report::new(json)
-        .line(format!(
-            "log:    {} in {} from {} to {end}; the last stop was {}",
-            text::count(report.log.records, "record"),
-            text::size(length),
-            report.log_min.get(),
-            if report.clean { "clean" } else { "not clean" }
-        ))
-        .line(format!(
-            "queues: {} with {}, {} to be made again at the next start, {} left over",
-            report.queues.queues,
-            matching(report.queues.matched),
-            report.queues.behind,
-            report.queues.superseded
-        ))
-        .line(format!(
-            "index:  {} with {}, {} to be made again at the next start",
-            text::count(report.index.files, "file"),
-            matching(report.index.matched),
-            report.index.behind
-        ));
+    let mut out = with_summary(Report::new(json), &report);
     if is_intact {
         return Ok(out.coloured_line(Colour::Green, "the store is sound"));
     }
@@ -224,8 +201,8 @@ fn verify(store: &Store) -> Outcome {
     if more > 0 {
         out = out.line(format!("and {more} more"));
     }
-    // Corruption in the journal can keep a broker from starting. If a corrupt range is a journal record, or is too
-    // corrupt to tell, but the journal check has found no gap, say that a start is safe.
+    // Damage in the journal can keep a broker from starting. If a damaged range is or may be a journal record, but the
+    // journal check has found no gap, say that a start is safe.
     let may_affect_journal = report.log.damaged.iter().any(|range| {
         let record = range.record.as_ref();
         record.is_none_or(|record| record.topic == JOURNAL_TOPIC)
@@ -236,6 +213,33 @@ fn verify(store: &Store) -> Outcome {
         );
     }
     Ok(out.with_failure(text::count(corruption_total, "finding")))
+}
+
+/// Adds a line each on the log, the queues and the index.
+fn with_summary(out: Report, report: &VerifyReport) -> Report {
+    let end = report.log.end.get();
+    let length = u64::try_from(end - report.log_min.get()).unwrap_or(0);
+    let matching = |count| text::count_as(count, "entry that matches", "entries that match");
+    out.line(format!(
+        "log:    {} in {} from {} to {end}; the last stop was {}",
+        text::count(report.log.records, "record"),
+        text::size(length),
+        report.log_min.get(),
+        if report.clean { "clean" } else { "not clean" }
+    ))
+    .line(format!(
+        "queues: {} with {}, {} to be made again at the next start, {} left over",
+        report.queues.queues,
+        matching(report.queues.matched),
+        report.queues.behind,
+        report.queues.superseded
+    ))
+    .line(format!(
+        "index:  {} with {}, {} to be made again at the next start",
+        text::count(report.index.files, "file"),
+        matching(report.index.matched),
+        report.index.behind
+    ))
 }
 
 fn record_json(record: &RecordRef<'_>) -> Value {
@@ -310,7 +314,7 @@ fn dump(cx: &Context, args: &StoreDumpArgs) -> Outcome {
         return Err(failure);
     }
     let mut out = Report::already_printed();
-    // Report the corrupt ranges, and a torn write at the end of the log (`cut`).
+    // `cut` is a torn write at the end of the log.
     if let Some(report) = report {
         for range in &report.damaged {
             out = out.with_failure(format!(

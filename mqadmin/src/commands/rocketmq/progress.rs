@@ -1,6 +1,4 @@
 //! `mqadmin consumerProgress`: the offsets and lag of one consumer group by queue, or the total lag of all groups.
-//! `received_queues` are those that the group consumes in RocketMQ's pop mode, acknowledging single messages, instead
-//! of pulling. A table `Column` is (text heading, JSON key, cell); an empty heading or key omits it from that output.
 
 use std::collections::BTreeMap;
 
@@ -77,8 +75,6 @@ pub(crate) async fn progress(cx: &Context, args: &ConsumerProgressArgs) -> Outco
             "--sort sorts the list of all groups: leave out -g".to_owned(),
         ));
     }
-    // If a broker set (a master and its slaves) that may have this group is down, the exit status marks the result as
-    // incomplete.
     cx.record_unreached_sets_of_topic(&name::retry_topic(group))
         .await?;
     let sets = SetFilter::of_cluster(cx, args.cluster.as_deref()).await?;
@@ -109,11 +105,10 @@ pub(crate) async fn progress(cx: &Context, args: &ConsumerProgressArgs) -> Outco
         answer => answer?,
     };
     pop_queues.retain(|row| is_selected(&row.queue));
-    // Hide empty retry queues.
     pop_queues.retain(|row| {
         row.waiting + row.in_flight > 0 || !row.queue.topic.starts_with(name::RETRY_PREFIX)
     });
-    // A queue in pop mode has no single consumer offset. The broker reports `end - lag`, so that RocketMQ's tools
+    // A queue in receive mode has no single consumer offset. The broker reports `end - lag`, so that RocketMQ's tools
     // compute the right lag. Show the oldest unacknowledged offset instead.
     let oldest_unacked =
         BTreeMap::from_iter(pop_queues.iter().map(|row| (&row.queue, row.oldest_offset)));
@@ -131,7 +126,43 @@ pub(crate) async fn progress(cx: &Context, args: &ConsumerProgressArgs) -> Outco
             client: owners.get(queue).map(String::as_str),
         })
         .collect();
-    let mut columns: Vec<Column<QueueProgress<'_>>> = vec![
+    let columns = queue_columns(shows_clients);
+    let total: i64 = queues.iter().map(|row| row.lag).sum();
+    let tps = stats.consume_tps;
+    let mut json = json!({ "group": group, "queues": json_rows(&queues, &columns), "diffTotal": total, "consumeTps": tps });
+    let mut report = Report::default().columns(&queues, &columns);
+    if !pop_queues.is_empty() {
+        json["received"] = json_rows(&pop_queues, consume_mode::COLUMNS);
+        report = report
+            .line("")
+            .line(if dialect::is_plain_mode() {
+                "The group receives single messages:"
+            } else {
+                "It receives single messages:"
+            })
+            .columns(&pop_queues, consume_mode::COLUMNS);
+    }
+    // Plain mode applies only when `group describe` calls this function. That command prints the totals itself.
+    if dialect::is_plain_mode() {
+        return Ok(report.with_json(json));
+    }
+    Ok(report
+        .with_json(json)
+        .line("")
+        .line(format!("Consume TPS: {tps:.2}"))
+        .line(format!("Diff Total: {total}")))
+}
+
+struct QueueProgress<'a> {
+    queue: &'a MessageQueue,
+    offsets: &'a OffsetWrapper,
+    offset: i64,
+    lag: i64,
+    client: Option<&'a str>,
+}
+
+fn queue_columns<'a>(shows_clients: bool) -> Vec<Column<QueueProgress<'a>>> {
+    let mut columns: Vec<Column<QueueProgress<'a>>> = vec![
         ("#Topic", "topic", |row| plain_cell(&*row.queue.topic)),
         ("#Broker Name", "broker", |row| {
             plain_cell(&*row.queue.broker_name)
@@ -152,7 +183,7 @@ pub(crate) async fn progress(cx: &Context, args: &ConsumerProgressArgs) -> Outco
     ];
     if shows_clients {
         // The part of the client id before the @ is the address.
-        let ip: Column<QueueProgress<'_>> = ("#Client IP", "", |row| {
+        let ip: Column<QueueProgress<'a>> = ("#Client IP", "", |row| {
             plain_cell(
                 row.client
                     .map_or("N/A", |id| id.split('@').next().unwrap_or(id)),
@@ -160,39 +191,7 @@ pub(crate) async fn progress(cx: &Context, args: &ConsumerProgressArgs) -> Outco
         });
         columns.insert(5, ip);
     }
-    let total: i64 = queues.iter().map(|row| row.lag).sum();
-    let tps = stats.consume_tps;
-    let mut json = json!({ "group": group, "queues": json_rows(&queues, &columns), "diffTotal": total, "consumeTps": tps });
-    let mut report = Report::default().columns(&queues, &columns);
-    if !pop_queues.is_empty() {
-        json["received"] = json_rows(&pop_queues, consume_mode::COLUMNS);
-        report = report
-            .line("")
-            .line(if dialect::is_plain_mode() {
-                "The group receives single messages:"
-            } else {
-                "It receives single messages:"
-            })
-            .columns(&pop_queues, consume_mode::COLUMNS);
-    }
-    // The terminal style applies only when `group describe` calls this function. That command prints the totals itself.
-    if dialect::is_plain_mode() {
-        return Ok(report.with_json(json));
-    }
-    Ok(report
-        .with_json(json)
-        .line("")
-        .line(format!("Consume TPS: {tps:.2}"))
-        .line(format!("Diff Total: {total}")))
-}
-
-/// The progress of a group in a queue.
-struct QueueProgress<'a> {
-    queue: &'a MessageQueue,
-    offsets: &'a OffsetWrapper,
-    offset: i64,
-    lag: i64,
-    client: Option<&'a str>,
+    columns
 }
 
 async fn progress_of_all(cx: &Context, args: &ConsumerProgressArgs) -> Outcome {
@@ -225,7 +224,6 @@ async fn progress_of_all(cx: &Context, args: &ConsumerProgressArgs) -> Outcome {
             plain_cell(row.lag_messages)
         }),
     ];
-    // Lag time, trend and rates, in the JSON output only.
     columns.extend(lag_details(false));
     Ok(Report::default()
         .columns(&groups, &columns)

@@ -1,18 +1,10 @@
-//! `mqadmin backup`: copies what the backup still lacks of a broker's commit log. The log is stored in parts, one file
-//! for each range of offsets, which a manifest lists. A "run" is one execution of the command.
+//! `mqadmin backup`: copies what the backup still lacks of a broker's commit log.
 //!
-//! A run (`backup`, at the end of this file) has these steps:
-//!
-//! 1. Checks that the existing backup comes from this broker's log (`find_mismatch`), and has all its files
-//!    (`check_files`).
-//! 2. Finds the *gaps*, the ranges of the broker's log that the manifest lacks. What an interrupted run has already
-//!    stored is reused (`resumable_parts`), and the rest is divided into parts (`missing_ranges`).
-//! 3. Copies those parts, and verifies the records in them (`copy_all`). Now and then it lists the finished parts in
-//!    a *progress file*, from which the next run can resume.
-//! 4. Writes the new manifest (`commit_manifest`).
+//! A *gap* is a range of the broker's log that the manifest lacks. A run fills the gaps, and now and then lists the
+//! finished parts in a *progress file*, from which the next run can resume.
 //!
 //! A run never overwrites a stored part, and takes effect only when it replaces the manifest that it started from. So
-//! neither an interrupted run nor two concurrent runs can corrupt a backup.
+//! neither an interrupted run nor two concurrent runs can damage a backup.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -57,7 +49,6 @@ struct Copied {
     new_bytes: i64,
 }
 
-/// The state of one run.
 struct Copier<'a> {
     source: &'a Source<'a>,
     /// The broker's description of its log at the start of the run.
@@ -114,6 +105,34 @@ impl Copier<'_> {
         Ok(None)
     }
 
+    /// The previous manifest, or an empty one. Fails unless the backup belongs to this log and has all its files.
+    async fn manifest_to_continue(&self, previous: Option<&Manifest>) -> Result<Manifest, Failure> {
+        let manifest = previous.cloned().unwrap_or_else(|| self.empty_manifest());
+        if let Some(why) = self.find_mismatch(&manifest).await? {
+            return Err(Failure::Refused(format!(
+                "this backup cannot be continued: {why}. It is unchanged; begin a new one in another place"
+            )));
+        }
+        self.check_files(&manifest, &self.listing)?;
+        Ok(manifest)
+    }
+
+    /// Starts with what an interrupted run has stored.
+    async fn resumed_progress(&self, manifest: &Manifest) -> Result<Progress, Failure> {
+        let saved_progress = Manifest::read_progress(self.storage).await?;
+        let mut progress = Progress {
+            list: self.empty_manifest(),
+            is_saved: saved_progress.is_some(),
+            corrupt_ranges: Vec::new(),
+        };
+        if let Some(saved_progress) = saved_progress {
+            progress
+                .list
+                .add(&self.resumable_parts(manifest, saved_progress).await?);
+        }
+        Ok(progress)
+    }
+
     /// The parts in an interrupted run's progress file that are still stored and fill gaps of the manifest.
     async fn resumable_parts(
         &self,
@@ -132,7 +151,6 @@ impl Copier<'_> {
         Ok(parts)
     }
 
-    /// Divides the manifest's gaps into ranges, one for each part to copy.
     fn missing_ranges(&self, manifest: &Manifest) -> Vec<Range<i64>> {
         let mut ranges = Vec::new();
         for gap in manifest.gaps(self.log_range()) {
@@ -197,7 +215,7 @@ impl Copier<'_> {
         })
     }
 
-    /// Copies these ranges and adds their parts to `progress`. Returns the number of newly stored bytes.
+    /// Returns the number of newly stored bytes.
     async fn copy_all(
         &self,
         ranges: &[Range<i64>],
@@ -308,7 +326,6 @@ impl Copier<'_> {
         }
         // A lifecycle rule of the bucket, or a person, may have deleted files during a long run.
         self.check_files(&manifest, &self.storage.list_lengths("log").await?)?;
-        // Verify that the list of consume queues can be read back.
         run.read_queue_list(self.storage).await?;
         manifest.replace(self.storage, previous_manifest).await
     }
@@ -332,17 +349,15 @@ impl Copier<'_> {
     }
 }
 
-/// The parts that are stored but not yet in the manifest. They are saved in the progress file, so that the next run can
-/// resume if this one is interrupted.
+/// The parts that are stored but not yet in the manifest.
 struct Progress {
     list: Manifest,
     /// Whether the storage has a progress file.
     is_saved: bool,
-    /// Corrupt ranges of the log that this run has copied as they are.
+    /// Damaged ranges of the log that this run has copied as they are.
     corrupt_ranges: Vec<Range<i64>>,
 }
 
-/// Performs one run: asks the broker for the range of its log, copies the missing parts, and commits a new manifest.
 pub(super) async fn backup(cx: &Context, args: &BackupArgs) -> Outcome {
     let passphrase = read_passphrase(&args.users)?;
     let storage = BackupStorage::open(&args.backup).await?;
@@ -387,16 +402,9 @@ pub(super) async fn backup(cx: &Context, args: &BackupArgs) -> Outcome {
         storage: &storage,
         listing: storage.list_lengths("log").await?,
     };
-    // Check that the existing backup belongs to this log and has all its files.
-    let mut manifest = previous_manifest
-        .clone()
-        .unwrap_or_else(|| copier.empty_manifest());
-    if let Some(why) = copier.find_mismatch(&manifest).await? {
-        return Err(Failure::Refused(format!(
-            "this backup cannot be continued: {why}. It is unchanged; begin a new one in another place"
-        )));
-    }
-    copier.check_files(&manifest, &copier.listing)?;
+    let mut manifest = copier
+        .manifest_to_continue(previous_manifest.as_ref())
+        .await?;
     let log_info = &copier.log_info;
     // How many bytes of its log the broker has deleted since the last run, before any run could copy them.
     let missed_bytes = manifest
@@ -404,23 +412,12 @@ pub(super) async fn backup(cx: &Context, args: &BackupArgs) -> Outcome {
         .last()
         .map_or(0, |last| (log_info.first - last.log_end).max(0));
 
-    // Resume an interrupted run, and work out which ranges remain.
-    let saved_progress = Manifest::read_progress(&storage).await?;
-    let mut progress = Progress {
-        list: copier.empty_manifest(),
-        is_saved: saved_progress.is_some(),
-        corrupt_ranges: Vec::new(),
-    };
-    if let Some(saved_progress) = saved_progress {
-        progress
-            .list
-            .add(&copier.resumable_parts(&manifest, saved_progress).await?);
-    }
+    let mut progress = copier.resumed_progress(&manifest).await?;
     let mut stored = manifest.clone();
     stored.add(&progress.list.parts);
     let missing = copier.missing_ranges(&stored);
     let mut notify_error = None;
-    // Copy the missing ranges and commit the manifest. A dry run only counts the bytes.
+    // A dry run only counts the bytes.
     let copied = if cx.dry_run {
         let is_new =
             |range: &Range<i64>| !copier.listing.contains_key(&Part::name_of(range.clone()));
@@ -447,30 +444,49 @@ pub(super) async fn backup(cx: &Context, args: &BackupArgs) -> Outcome {
         notify_error = copier.notify_broker().await.err();
         copied
     };
-    let (broker, size) = (log_info.broker_name, text::size(copied as u64));
-    let json = json!({ "broker": broker, "time": log_info.time, "from": log_info.first, "end": log_info.end, "copied": copied, "missed": missed_bytes, "users": users.is_some(), "damaged": corruption_json(&progress.corrupt_ranges) });
-    let report = Report::new(json)
-        .with_warnings(corruption_warning(&progress.corrupt_ranges))
+    let report = run_report(
+        cx,
+        &copier,
+        copied,
+        missed_bytes,
+        users.is_some(),
+        &progress.corrupt_ranges,
+    );
+    Ok(report
         .with_warnings(
             unconfirmed.map(|why| format!("{why}: later runs may have to begin a new backup")),
         )
-        .with_warnings(notify_error);
+        .with_warnings(notify_error))
+}
+
+fn run_report(
+    cx: &Context,
+    copier: &Copier<'_>,
+    copied: i64,
+    missed_bytes: i64,
+    has_users: bool,
+    corrupt_ranges: &[Range<i64>],
+) -> Report {
+    let (log_info, storage) = (&copier.log_info, copier.storage);
+    let (broker, size) = (log_info.broker_name, text::size(copied as u64));
+    let json = json!({ "broker": broker, "time": log_info.time, "from": log_info.first, "end": log_info.end, "copied": copied, "missed": missed_bytes, "users": has_users, "damaged": corruption_json(corrupt_ranges) });
+    let report = Report::new(json).with_warnings(corruption_warning(corrupt_ranges));
     let report = report.line(if cx.dry_run {
         format!("{size} of {broker} would be copied to {storage}")
     } else {
         let time = text::time(log_info.time);
         format!("{storage} has {broker} as it was at {time}; {size} were new")
     });
-    let report = report.line(if users.is_some() {
+    let report = report.line(if has_users {
         "The users and their policies are included, encrypted. A restore needs the same passphrase"
     } else {
         "This run leaves out users and their policies. If the broker has any, add --users"
     });
     if missed_bytes == 0 {
-        return Ok(report);
+        return report;
     }
-    Ok(report.line(format!(
+    report.line(format!(
         "The broker has deleted {} of its log that no run had copied. Run the backup more often than fileReservedTime",
         text::size(missed_bytes as u64)
-    )))
+    ))
 }

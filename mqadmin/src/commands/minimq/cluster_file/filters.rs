@@ -1,9 +1,7 @@
-//! Plans the changes for the `filters` section of a cluster file (the YAML that `mqadmin apply` reads), and for the
-//! filters attached to its groups. A WebAssembly module is identified by its hash, so applying a file again deploys no
-//! new version. A "set" is a broker set: a master and its slaves.
+//! Plans the `filters` section, and the filters attached to groups. A module is identified by its hash, so applying a
+//! file again deploys no new version.
 //!
-//! A group normally uses a filter's module from the `filters` section, but may *pin* a different module of its own. A
-//! `path` is a list of YAML keys that locates an entry in error messages.
+//! A group normally uses a filter's module from the `filters` section, but may *pin* a different module of its own.
 
 use std::collections::BTreeMap;
 
@@ -39,8 +37,6 @@ struct Planner<'p> {
     planned: Vec<FilterVersion>,
 }
 
-/// Plans the deployments of modules, and then the attachments. An attachment applies a module or a `where` expression
-/// to the messages that one group gets from one topic.
 pub(super) async fn plan(
     cx: &Context,
     plan: &mut Plan,
@@ -84,42 +80,16 @@ pub(super) async fn plan(
     }));
     for (group, topic, entry) in attachments() {
         let path = ["groups", group, "filters", topic];
-        let is_known = file.topics.contains_key(topic)
-            || sets.iter().any(|set| {
-                set.topics.contains_key(topic) || set.attachment(group, topic).is_some()
-            });
-        if !is_known || topic.starts_with(RETRY_PREFIX) {
-            planner.plan.add_error(
-                &path,
-                "must be a topic of the file or of the cluster, and no retry topic",
-            );
-        }
-        if is_system_group(group)
-            || [TOOLS_CONSUMER_GROUP, FILTERSRV_CONSUMER_GROUP].contains(&group.as_str())
-        {
-            planner.plan.add_error(
-                &path,
-                "tools and servers read as this group: use one of your own",
-            );
-        }
+        planner.check_group_and_topic(&path, file, group, topic);
         let Some(from_file) = planner.new_attachment(&path, group, topic, entry) else {
             continue;
         };
-        // Settings that the file omits keep their values. So start from the group's latest attachment of the same
-        // filter, if any set has one.
-        let existing = || sets.iter().filter_map(|set| set.attachment(group, topic));
-        let of_same_filter = existing().filter(|attachment| attachment.name == from_file.name);
-        let latest_of_same_filter =
-            of_same_filter.max_by_key(|attachment| attachment.attached_timestamp);
-        let mut desired = latest_of_same_filter.unwrap_or(&from_file).clone();
-        // The error policy is kept even when the group switches to another filter.
-        if let Some(before) = existing().max_by_key(|attachment| attachment.attached_timestamp) {
-            desired.on_error.clone_from(&before.on_error);
-        }
+        let mut desired = with_current_settings(sets, group, topic, &from_file);
         // An expression has no module or version, and travels in the attachment's parameters. Validate it only if it is
         // new.
         if let Some(expression) = from_file.expression() {
-            if !existing().any(|before| before.expression() == Some(expression)) {
+            let mut existing = sets.iter().filter_map(|set| set.attachment(group, topic));
+            if !existing.any(|before| before.expression() == Some(expression)) {
                 planner.plan.ok_or_add_error(
                     &[&path[..], &["where"]].concat(),
                     WhereFilter::parse(expression),
@@ -149,7 +119,26 @@ pub(super) async fn plan(
     }
 }
 
-/// Tries the expression on a sample of the topic's messages, and warns of signs that it does not fit them.
+/// Settings that the file omits keep their values. So this is the group's latest attachment of the same filter if any
+/// set has one, and otherwise `from_file`.
+fn with_current_settings(
+    sets: &[SetState],
+    group: &str,
+    topic: &str,
+    from_file: &FilterAttachment,
+) -> FilterAttachment {
+    let existing = || sets.iter().filter_map(|set| set.attachment(group, topic));
+    let of_same_filter = existing().filter(|attachment| attachment.name == from_file.name);
+    let latest_of_same_filter =
+        of_same_filter.max_by_key(|attachment| attachment.attached_timestamp);
+    let mut desired = latest_of_same_filter.unwrap_or(from_file).clone();
+    // The error policy is kept even when the group switches to another filter.
+    if let Some(before) = existing().max_by_key(|attachment| attachment.attached_timestamp) {
+        desired.on_error.clone_from(&before.on_error);
+    }
+    desired
+}
+
 async fn warn_of_mismatches(cx: &Context, expression: &str, group: &str, topic: &str) {
     let Ok(condition) = expression.parse() else {
         return;
@@ -161,7 +150,33 @@ async fn warn_of_mismatches(cx: &Context, expression: &str, group: &str, topic: 
 }
 
 impl Planner<'_> {
-    /// An attachment with the entry's filter or expression, and otherwise the defaults.
+    fn check_group_and_topic(
+        &mut self,
+        path: &[&str],
+        file: &ClusterFile,
+        group: &str,
+        topic: &str,
+    ) {
+        let is_known = file.topics.contains_key(topic)
+            || self.sets.iter().any(|set| {
+                set.topics.contains_key(topic) || set.attachment(group, topic).is_some()
+            });
+        if !is_known || topic.starts_with(RETRY_PREFIX) {
+            self.plan.add_error(
+                path,
+                "must be a topic of the file or of the cluster, and no retry topic",
+            );
+        }
+        if is_system_group(group)
+            || [TOOLS_CONSUMER_GROUP, FILTERSRV_CONSUMER_GROUP].contains(&group)
+        {
+            self.plan.add_error(
+                path,
+                "tools and servers read as this group: use one of your own",
+            );
+        }
+    }
+
     fn new_attachment(
         &mut self,
         path: &[&str],
@@ -184,8 +199,7 @@ impl Planner<'_> {
         }
     }
 
-    /// Validates a module that the file declares at `path`, and plans its deployment. Returns `None`, with an error in
-    /// the plan, if the module cannot be loaded or is invalid.
+    /// Returns `None`, with an error in the plan, if the module cannot be loaded or is invalid.
     fn plan_declared_module(
         &mut self,
         path: &[&str],
@@ -215,7 +229,6 @@ impl Planner<'_> {
         Some(version)
     }
 
-    /// Plans to deploy `module` at each set that lacks it, and returns its version.
     fn plan_deploy(&mut self, name: &str, module: &Bytes) -> FilterVersion {
         let mut desired = FilterVersion::default();
         name.clone_into(&mut desired.name);
@@ -250,8 +263,8 @@ impl Planner<'_> {
         desired
     }
 
-    /// The version number to use for the module with this hash. Reuses the highest existing number that no set has
-    /// given to a different module. Otherwise returns the next unused number.
+    /// Reuses the highest number of the module with this hash that no set has given to a different module. Otherwise
+    /// returns the next unused number.
     fn version_number_for(&self, name: &str, hash: &str) -> i32 {
         let all = self
             .sets
@@ -271,10 +284,8 @@ impl Planner<'_> {
             .unwrap_or_else(|| numbers().max().unwrap_or(0).saturating_add(1))
     }
 
-    /// Completes an attachment, and plans it at each set. `after` starts as the group's current attachment of this
-    /// filter, or as a new one. It gets the settings that the file gives in `entry`, and the module in `version`, which
-    /// is empty for an expression. A change that may drop more messages is recorded as a loss, which `apply` accepts
-    /// only with `--allow-loss`.
+    /// `after` starts as the group's current attachment of this filter, or as a new one. `version` is empty for an
+    /// expression. A change that may drop more messages is recorded as a loss.
     fn plan_attach(
         &mut self,
         path: &[&str],
