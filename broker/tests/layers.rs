@@ -135,3 +135,8 @@ fn no_duration_is_measured_by_a_clock_that_tests_cannot_move() {
 fn the_files_of_receiving_form_no_circle() {
     SourceTree::of_folder(env!("CARGO_MANIFEST_DIR"), "consume/receive").assert_no_cycle();
 }
+
+#[test]
+fn the_tables_form_no_circle() {
+    SourceTree::of_folder(env!("CARGO_MANIFEST_DIR"), "state").assert_no_cycle();
+}

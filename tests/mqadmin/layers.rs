@@ -39,6 +39,8 @@ const MODULES: &[&str] = &[
     "syntax/parse",
     "syntax",
     "commands/shared",
+    "commands/minimq",
+    "commands/rocketmq",
     "commands",
     "commands/nouns",
     "console",
