@@ -33,12 +33,8 @@ impl Broker {
             problems.add(NotReady, Kind::Server, Some("the broker is stopping"));
             return problems;
         }
-        let corruption = self.log.refuse_while_corrupt().err();
-        problems.add(
-            NotReady,
-            Kind::Store,
-            corruption.map(|refusal| refusal.remark),
-        );
+        let damage = self.log.refuse_while_damaged().err();
+        problems.add(NotReady, Kind::Store, damage.map(|refusal| refusal.remark));
         problems.add(
             NotReady,
             Kind::Access,
@@ -128,7 +124,7 @@ impl Broker {
             (Kind::Catalog, self.catalog.warning()),
             // All members share the archive. If its outage made them unready, it would stop every topic.
             (Kind::Archive, archive_failure),
-            (Kind::Archive, self.archiver.corruption_problem()),
+            (Kind::Archive, self.archiver.damage_problem()),
             (Kind::Archive, self.archive_reads.failure()),
             (Kind::Retention, self.retention.problem()),
             (Kind::Standby, self.log.standby_problem()),

@@ -99,8 +99,8 @@ pub fn read_with_fallback<V, E: fmt::Display>(
     path: &Path,
     parse: impl FnMut(&[u8]) -> Result<V, E>,
 ) -> Result<Option<Read<V>>, AtomicFileError> {
-    let (read, is_main_corrupt) = read_main_or_backup(path, parse)?;
-    if is_main_corrupt {
+    let (read, is_main_damaged) = read_main_or_backup(path, parse)?;
+    if is_main_damaged {
         rename(path, &with_suffix(path, ".broken"))?;
     }
     Ok(read)
@@ -144,9 +144,9 @@ fn read_main_or_backup<V, E: fmt::Display>(
         }),
         (Some(content), main) => match parse(&content) {
             Ok(value) => {
-                let is_main_corrupt = main.is_some();
+                let is_main_damaged = main.is_some();
                 let origin = Origin::Backup(main.unwrap_or_else(|| "missing or empty".into()));
-                Ok((Some(Read { value, origin }), is_main_corrupt))
+                Ok((Some(Read { value, origin }), is_main_damaged))
             }
             Err(error) => Err(AtomicFileError::Damaged {
                 path: path.into(),

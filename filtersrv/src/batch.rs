@@ -50,7 +50,7 @@ pub(crate) enum BatchEnd {
         has_started: bool,
     },
     /// The broker's answer has bytes that are not a valid record.
-    Corrupt {
+    Damaged {
         /// Queue offset after the last valid record, if there was one.
         next_offset: Option<i64>,
         reason: String,
@@ -223,7 +223,7 @@ fn evaluate_records(
         let offset = match first {
             Ok(view) => view.queue_offset(),
             Err(error) => {
-                return BatchEnd::Corrupt {
+                return BatchEnd::Damaged {
                     next_offset,
                     reason: error.to_string(),
                 };

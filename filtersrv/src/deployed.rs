@@ -166,7 +166,7 @@ async fn evaluate(state: &State, command: &Command) -> Result<Command, String> {
         } => Some(reason),
         // The filter has seen no message at all. Fail the whole request: a per-message failure could make the error
         // policy deliver a message that was never filtered.
-        BatchEnd::Failed { reason, .. } | BatchEnd::Corrupt { reason, .. }
+        BatchEnd::Failed { reason, .. } | BatchEnd::Damaged { reason, .. }
             if batch.verdicts.is_empty() =>
         {
             return Err(reason);

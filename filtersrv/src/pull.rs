@@ -501,7 +501,7 @@ async fn handle_broker_answer(
                 &format!("queue offset {offset}: {reason}"),
             ))
         }
-        BatchEnd::Corrupt {
+        BatchEnd::Damaged {
             next_offset,
             reason,
         } => {

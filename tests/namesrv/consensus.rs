@@ -395,7 +395,7 @@ fn a_name_server_whose_store_was_restored_rejoins() {
 }
 
 /// Flips a bit in the first record of a stopped name server's log. Returns the file and its content.
-fn corrupt_log(folder: &TempDir) -> (std::path::PathBuf, Vec<u8>) {
+fn damaged_log(folder: &TempDir) -> (std::path::PathBuf, Vec<u8>) {
     let mut files = walk(folder.path()).into_iter();
     let log = files.find(|file| file.ends_with("n0/log")).unwrap();
     let mut bytes = std::fs::read(&log).unwrap();
@@ -405,26 +405,26 @@ fn corrupt_log(folder: &TempDir) -> (std::path::PathBuf, Vec<u8>) {
 }
 
 #[test]
-fn a_name_server_with_a_corrupt_log_keeps_the_file_and_rejoins() {
+fn a_name_server_with_a_damaged_log_keeps_the_file_and_rejoins() {
     let (list, addrs, mut servers) = formed_group();
     let folder = servers.remove(0).stop();
-    let (log, bytes) = corrupt_log(&folder);
+    let (log, bytes) = damaged_log(&folder);
     servers.insert(0, start(folder, &list, 0, &addrs[0]));
     servers[0]
         .program
-        .wait_for_output("the Raft log is corrupt at byte 0");
+        .wait_for_output("the Raft log is damaged at byte 0");
     assert_ne!(admitted(&servers, 0), "0");
     assert_eq!(std::fs::read(log.with_extension("corrupt")).unwrap(), bytes);
 }
 
 #[test]
-fn a_corrupt_log_without_a_copy_is_not_replaced_by_an_empty_one() {
+fn a_damaged_log_without_a_copy_is_not_replaced_by_an_empty_one() {
     let (list, addrs) = peers(&[0, 1]);
     let alone = format!("n0-{}", addrs[0]);
     let servers = start_all(&alone, &addrs[..1]);
     leader(&servers);
     let folder = servers.into_iter().next().unwrap().stop();
-    let (log, bytes) = corrupt_log(&folder);
+    let (log, bytes) = damaged_log(&folder);
     let mut refused = spawn_first(&folder, &alone, &addrs[0]);
     assert_eq!(refused.wait().code(), Some(1));
     refused.wait_for_output("no peer to copy it from");

@@ -28,7 +28,7 @@ mod segment;
 mod storage;
 
 pub use manifest::{Losses, LowWatermark, QueueRange, TopicManifest};
-pub use read::{Gap, KeyQuery, Reader, ReaderStats, SpillSpace, Topic, is_missing_or_corrupt};
+pub use read::{Gap, KeyQuery, Reader, ReaderStats, SpillSpace, Topic, is_missing_or_damaged};
 pub use segment::scan;
 pub use segment::{
     Block, Description, Entry, Segment, SegmentWriter, copy_prefix, describe, verify,

@@ -4,7 +4,7 @@ use std::os::unix::fs::symlink;
 
 use bytes::Bytes;
 use futures_util::TryStreamExt;
-use minimq_archive::{Condition, Simulated, Storage, is_missing_or_corrupt};
+use minimq_archive::{Condition, Simulated, Storage, is_missing_or_damaged};
 
 async fn names(place: &Storage, folder: &str) -> Vec<String> {
     let objects = place.list(folder).await.unwrap();
@@ -72,7 +72,7 @@ async fn a_write_does_not_make_a_moved_folder_anew() {
         ] {
             let error = outcome.unwrap_err();
             assert!(
-                !is_missing_or_corrupt(&error) && error.to_string().contains("its folder is gone")
+                !is_missing_or_damaged(&error) && error.to_string().contains("its folder is gone")
             );
         }
         assert!(!moved.exists());
@@ -137,7 +137,7 @@ async fn a_listing_follows_links_and_fails_at_a_broken_one() {
     std::fs::rename(path("disk"), path("unmounted")).unwrap();
     for inner in ["", "T"] {
         let error = place.list(inner).await.unwrap_err();
-        assert!(!is_missing_or_corrupt(&error) && error.to_string().contains("T leads nowhere"));
+        assert!(!is_missing_or_damaged(&error) && error.to_string().contains("T leads nowhere"));
     }
 }
 

@@ -48,7 +48,7 @@ impl JournalCheck {
         self.records += 1;
         let is_intact = matches!(check(record.raw(), VerifyBody::Crc), Verdict::Whole(_));
         if !is_journal_record(record) || !is_intact {
-            return self.gaps.push(Gap::of_record(&range, GapCause::Corrupt));
+            return self.gaps.push(Gap::of_record(&range, GapCause::Damaged));
         }
         let Some(Record { header, .. }) = Record::decode(record.body()) else {
             return self
@@ -81,13 +81,13 @@ impl JournalCheck {
             .gap_file
             .lost_tail()
             .filter(|range| self.last_record_offset < Some(range.start))
-            .map(|range| Gap::of_record(&range, GapCause::Corrupt));
+            .map(|range| Gap::of_record(&range, GapCause::Damaged));
         let finding = |gap: &Gap| match gap.cause {
             GapCause::LaterRelease => format!("{gap}: start the store with that release"),
             _ if self.gap_file.are_accepted(&[*gap]) => {
                 format!("{gap}: its loss was accepted, and the next start goes on without it")
             }
-            GapCause::Corrupt | GapCause::Deleted => format!(
+            GapCause::Damaged | GapCause::Deleted => format!(
                 "{gap}: a start copies it from another member, or asks for `mqbroker --repair-journal`"
             ),
         };

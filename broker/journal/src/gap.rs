@@ -7,7 +7,7 @@ use std::ops::Range;
 /// Why a part cannot be applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GapCause {
-    Corrupt,
+    Damaged,
     /// The record is intact, but holds a kind of change that only a later mini-MQ release knows.
     LaterRelease,
     /// The commit log file with the newest snapshot is gone.
@@ -45,7 +45,7 @@ impl Gap {
     pub fn operator_message(&self) -> String {
         let remedy = match self.cause {
             GapCause::LaterRelease => "Upgrade it to the release of its master",
-            GapCause::Corrupt | GapCause::Deleted => {
+            GapCause::Damaged | GapCause::Deleted => {
                 "It gets the tables from its master. If no sound member is left, stop it and run `mqbroker --repair-journal` with its options"
             }
         };
@@ -57,7 +57,7 @@ impl Display for Gap {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let at = self.at;
         match self.cause {
-            GapCause::Corrupt => write!(f, "the journal record at offset {at} is damaged"),
+            GapCause::Damaged => write!(f, "the journal record at offset {at} is damaged"),
             GapCause::LaterRelease => write!(
                 f,
                 "the journal record at offset {at} has a kind of change that only a later release knows"

@@ -46,7 +46,7 @@ impl RecordHeader {
         (self.previous > last_read_offset).then_some(Gap {
             at: self.previous,
             end: None,
-            cause: GapCause::Corrupt,
+            cause: GapCause::Damaged,
         })
     }
 

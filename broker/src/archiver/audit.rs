@@ -36,7 +36,7 @@ pub(super) struct Audit {
 impl Archiver {
     pub(super) async fn audit_if_due(self: &Arc<Self>, audit: &mut Audit) -> Result<(), Refusal> {
         let mut faults = BTreeSet::from_iter(self.reads.holes().into_keys());
-        faults.extend(self.state.lock().corrupt_segments.keys().cloned());
+        faults.extend(self.state.lock().damaged_segments.keys().cloned());
         let is_due = audit
             .next_due
             .is_none_or(|next_due| next_due <= Instant::now())
@@ -136,14 +136,14 @@ impl Archiver {
             .run_blocking(move |archiver| archiver.write_repair(repair))
             .await?;
         let to_rebuild = {
-            let corrupt = &mut self.state.lock().corrupt_segments;
-            corrupt.extend(
+            let damaged = &mut self.state.lock().damaged_segments;
+            damaged.extend(
                 missing
                     .into_iter()
                     .map(|segment| (segment.name(topic), (topic.to_owned(), segment))),
             );
             Vec::from_iter(
-                corrupt
+                damaged
                     .values()
                     .filter(|(segment_topic, _)| segment_topic == topic)
                     .map(|(_, segment)| *segment),

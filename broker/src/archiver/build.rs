@@ -28,7 +28,7 @@ pub(super) struct BuiltSegment {
     /// The offset range of each queue that has messages in the segment.
     pub(super) queues: Vec<(i32, Range<i64>)>,
     /// The offsets without an intact record.
-    pub(super) corrupt: Vec<QueueRange>,
+    pub(super) damaged: Vec<QueueRange>,
 }
 
 struct QueueBuffer {
@@ -39,13 +39,13 @@ struct QueueBuffer {
     lengths: Vec<usize>,
     /// The queue offset after the last intact record.
     intact_end: i64,
-    corrupt: Vec<QueueRange>,
+    damaged: Vec<QueueRange>,
 }
 
 impl QueueBuffer {
-    fn record_corruption_before(&mut self, offset: i64) {
+    fn record_damage_before(&mut self, offset: i64) {
         if self.intact_end < offset {
-            self.corrupt.push(QueueRange {
+            self.damaged.push(QueueRange {
                 queue_id: self.queue_id,
                 offsets: self.intact_end..offset,
             });
@@ -102,11 +102,11 @@ impl Archiver {
             segment: None,
             parts: Vec::new(),
             queues: Vec::new(),
-            corrupt: Vec::new(),
+            damaged: Vec::new(),
         };
         for mut buffer in buffers {
-            buffer.record_corruption_before(buffer.offsets.end);
-            built.corrupt.append(&mut buffer.corrupt);
+            buffer.record_damage_before(buffer.offsets.end);
+            built.damaged.append(&mut buffer.damaged);
             let mut rest = buffer.records.as_slice();
             for record in buffer
                 .lengths
@@ -150,7 +150,7 @@ impl Archiver {
                 queue_id,
                 cursor,
                 intact_end: offsets.start,
-                corrupt: Vec::new(),
+                damaged: Vec::new(),
                 offsets,
                 records: Vec::new(),
                 lengths: Vec::new(),
@@ -215,7 +215,7 @@ impl Archiver {
                 if let Some(record) = record {
                     buffer.records.extend_from_slice(&record);
                     buffer.lengths.push(length);
-                    buffer.record_corruption_before(offset);
+                    buffer.record_damage_before(offset);
                     buffer.intact_end = offset + 1;
                 }
             }

@@ -23,10 +23,10 @@ use super::{Archiver, SHORT_TIMEOUT};
 /// The marker's object name. It cannot clash with a topic's folder, because topic names have no dot.
 pub(super) const MARKER: &str = "owner.id";
 /// The id reported for a damaged marker. No owner has this id.
-const CORRUPT_MARKER_ID: u64 = 0;
+const DAMAGED_MARKER_ID: u64 = 0;
 
 pub(super) fn new_owner_id() -> u64 {
-    fastrand::u64(CORRUPT_MARKER_ID + 1..)
+    fastrand::u64(DAMAGED_MARKER_ID + 1..)
 }
 
 pub(super) fn encode_marker(id: u64) -> Bytes {
@@ -42,7 +42,7 @@ impl Archiver {
             .await?;
         let id = marker.map(|bytes| {
             u64::from_str_radix(String::from_utf8_lossy(&bytes).trim(), 16)
-                .unwrap_or(CORRUPT_MARKER_ID)
+                .unwrap_or(DAMAGED_MARKER_ID)
         });
         let mut state = self.state.lock();
         state.marker_owner_id = id;

@@ -44,7 +44,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use minimq_archive::{Segment, Storage, is_missing_or_corrupt};
+use minimq_archive::{Segment, Storage, is_missing_or_damaged};
 use minimq_common::clock::Clock;
 use minimq_common::config::Config;
 use minimq_protocol::refusal::RefusalKind;
@@ -106,7 +106,7 @@ pub(crate) struct ArchiverState {
     /// The errors of jobs that fail for a single topic, by job and topic. They delay no other topic.
     topic_errors: BTreeMap<(rounds::Job, String), String>,
     /// The segments that failed their last verification, each with its topic, by the name of the object.
-    corrupt_segments: BTreeMap<String, (String, Segment)>,
+    damaged_segments: BTreeMap<String, (String, Segment)>,
     /// Deleted topics of which only a manifest is left. After an outage, the manifest may not record the deletion yet.
     stray_manifests: BTreeSet<String>,
     uploaded_segments: u64,
@@ -177,7 +177,7 @@ impl Archiver {
     ) -> Result<io::Result<T>, Refusal> {
         let request = async {
             match request.await {
-                Err(error) if !is_missing_or_corrupt(&error) => Err(error),
+                Err(error) if !is_missing_or_damaged(&error) => Err(error),
                 answer => Ok(answer),
             }
         };

@@ -100,7 +100,7 @@ impl Archiver {
             .run_blocking(move |archiver| archiver.build(&name, log_range, max_bytes))
             .await?;
         let Some(built) = built.filter(|built| {
-            replaced.is_none_or(|old| built.corrupt.is_empty() && built.log_range.end == old.to)
+            replaced.is_none_or(|old| built.damaged.is_empty() && built.log_range.end == old.to)
         }) else {
             return Ok(None);
         };
@@ -124,7 +124,7 @@ impl Archiver {
             let mut entry = archiver.entry(&topic);
             let no_longer_lost = lost_among(&entry.losses, &built.queues);
             let total_lost =
-                entry.lost - count_offsets(&no_longer_lost) + count_offsets(&built.corrupt);
+                entry.lost - count_offsets(&no_longer_lost) + count_offsets(&built.damaged);
             widen_ranges(&mut entry.queues, built.queues);
             let edits = [
                 ArchiveEdit::Retired(Vec::from_iter(replaced)),
@@ -134,7 +134,7 @@ impl Archiver {
             let edits = edits
                 .into_iter()
                 .chain(no_longer_lost.into_iter().map(ArchiveEdit::Regained))
-                .chain(loss_edits(&built.corrupt, entry.skipped_to, total_lost));
+                .chain(loss_edits(&built.damaged, entry.skipped_to, total_lost));
             write_edits(&mut writer, &topic, edits)?;
             tracing::warn!(
                 object = segment.name(&topic),

@@ -174,8 +174,8 @@ impl Archiver {
             writer.write(changes)?;
         }
         write_edits(&mut writer, topic, edits)?;
-        if !built.corrupt.is_empty() {
-            tracing::error!(topic, messages = count_offsets(&built.corrupt), log = ?built.log_range, "damaged messages are left out of the archive");
+        if !built.damaged.is_empty() {
+            tracing::error!(topic, messages = count_offsets(&built.damaged), log = ?built.log_range, "damaged messages are left out of the archive");
         }
         Ok(true)
     }
@@ -242,11 +242,11 @@ fn edits_for(entry: &ArchivedTopic, built: &BuiltSegment) -> Vec<ArchiveEdit> {
         ArchiveEdit::Queues(queues.collect()),
         ArchiveEdit::Added(Vec::from_iter(built.segment)),
     ];
-    if !built.corrupt.is_empty() {
+    if !built.damaged.is_empty() {
         edits.extend(loss_edits(
-            &built.corrupt,
+            &built.damaged,
             built.log_range.end,
-            entry.lost + count_offsets(&built.corrupt),
+            entry.lost + count_offsets(&built.damaged),
         ));
     }
     edits

@@ -101,7 +101,7 @@ impl Archiver {
             .await
         {
             Ok(Ok(description)) => {
-                self.state.lock().corrupt_segments.remove(&name);
+                self.state.lock().damaged_segments.remove(&name);
                 report.messages += description.messages as i64;
                 queues.extend(description.queues);
             }
@@ -110,7 +110,7 @@ impl Archiver {
             Ok(Err(error)) => {
                 self.state
                     .lock()
-                    .corrupt_segments
+                    .damaged_segments
                     .insert(name.clone(), (topic.to_owned(), *segment));
                 report.faults.push(fault(name, error.to_string()));
             }
@@ -127,7 +127,7 @@ impl Archiver {
     }
 
     /// The fault for the first hole between the queue offsets `earlier` and `later`. A gap between them is only a
-    /// candidate: `check_and_record_hole` decides whether it is a hole, and remembers it for `corruption_problem`. An
+    /// candidate: `check_and_record_hole` decides whether it is a hole, and remembers it for `damage_problem`. An
     /// unreadable segment is reported separately.
     async fn first_hole(
         &self,
@@ -149,13 +149,13 @@ impl Archiver {
     }
 
     /// Describes a known hole, or an unexpired segment that was found missing or damaged.
-    pub(crate) fn corruption_problem(&self) -> Option<String> {
+    pub(crate) fn damage_problem(&self) -> Option<String> {
         if let Some((topic, hole)) = self.reads.holes().pop_first() {
             return Some(hole.error_message(&topic));
         }
         // Report the first damaged segment that is still in use, and forget those that have expired or were replaced.
         loop {
-            let (topic, segment) = self.state.lock().corrupt_segments.values().next()?.clone();
+            let (topic, segment) = self.state.lock().damaged_segments.values().next()?.clone();
             let name = segment.name(&topic);
             if self
                 .reads
@@ -168,7 +168,7 @@ impl Archiver {
                      To give its messages up, delete it and run `mqadmin archive adopt`"
                 ));
             }
-            self.state.lock().corrupt_segments.remove(&name);
+            self.state.lock().damaged_segments.remove(&name);
         }
     }
 

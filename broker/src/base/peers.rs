@@ -197,7 +197,7 @@ pub(crate) trait Peers: Send + Sync {
     fn log_history(&self, broker: Target<'_>) -> Call<LogHistory>;
 
     /// The ranges of another broker's log that it skips as damaged.
-    fn corrupt_ranges(&self, broker: Target<'_>) -> Call<Vec<Range<i64>>>;
+    fn damaged_ranges(&self, broker: Target<'_>) -> Call<Vec<Range<i64>>>;
 
     fn read_log(&self, broker: Target<'_>, range: Range<i64>) -> Call<Bytes>;
 }

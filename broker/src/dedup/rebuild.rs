@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use crate::base::{Mutex, in_thread};
-use crate::log::records::scan_skipping_corruption;
+use crate::log::records::scan_skipping_damage;
 
 use super::identity::{Identity, as_appended};
 use super::load::WindowLoad;
@@ -216,7 +216,7 @@ impl Dedup {
         range: Range<i64>,
         mut visit: impl FnMut(Identity<'_>, &RecordRef<'_>),
     ) -> Result<(), StoreError> {
-        scan_skipping_corruption(&self.store, range, |record| {
+        scan_skipping_damage(&self.store, range, |record| {
             if let Some(identity) = Identity::from_message(&as_appended(record)) {
                 visit(identity, record);
             }

@@ -76,7 +76,7 @@ pub(super) enum CopyError {
     #[error("this slave deleted its log at offset {0} before it was compared with the master's")]
     Deleted(i64),
     #[error("{0}. If this lasts, its log is damaged there and waits for a copy: see its health")]
-    CorruptRange(ReplicaError),
+    DamagedRange(ReplicaError),
     #[error(transparent)]
     Mismatch(#[from] LogMismatch),
     #[error("this slave's log cannot be read: {0}")]
@@ -94,7 +94,7 @@ impl CopyError {
             Self::OwnAddress
                 | Self::Mismatch(_)
                 | Self::Append(_)
-                | Self::CorruptRange(_)
+                | Self::DamagedRange(_)
                 | Self::Users(ReceiveError::Unusable(_) | ReceiveError::Refused(_))
                 | Self::Join(JoinError::Refused(_))
         )
@@ -190,7 +190,7 @@ impl Protocol {
 /// A damaged range of the master's log, which the slave copies unchanged. If the slave wrote padding instead, the range
 /// would look intact, and a later repair could take that padding rather than another broker's good copy.
 #[derive(Clone, Copy)]
-struct CorruptRange {
+struct DamagedRange {
     end: i64,
     state: DamageState,
 }
@@ -217,7 +217,7 @@ pub(super) struct CopySession<'b> {
     /// The offset and the time of the last acknowledgement.
     last_ack: (i64, Instant),
     last_progress: (i64, Instant),
-    corrupt_range: Option<CorruptRange>,
+    damaged_range: Option<DamagedRange>,
     is_log_verified: bool,
     has_caught_up: bool,
     /// Whether this slave has yet to announce its departure with [`Frame::Leave`]. False if the master does not support
@@ -262,7 +262,7 @@ impl<'b> CopySession<'b> {
             consecutive_heartbeats: 0,
             last_ack: (start.from, now),
             last_progress: (start.local.end, now),
-            corrupt_range: None,
+            damaged_range: None,
             is_log_verified: false,
             has_caught_up: false,
             pending_fsync: None,
@@ -491,7 +491,7 @@ impl<'b> CopySession<'b> {
             {
                 // The epochs show that these bytes were once equal, so one copy is damaged. Verify the local one and
                 // continue: each broker repairs its own log.
-                Err(LogMismatch::Corrupt(at)) => {
+                Err(LogMismatch::Damaged(at)) => {
                     let store = self.replication.store.clone();
                     blocking(move || internal::find_damage(&store, at..local_end)).await?;
                 }
@@ -525,15 +525,15 @@ impl<'b> CopySession<'b> {
         let log = self.replication.store.log();
         while !self.unappended.is_empty() {
             let at = PhysicalOffset(self.unappended_offset());
-            if let Some(corrupt_range) = self
-                .corrupt_range
-                .filter(|corrupt_range| at.get() < corrupt_range.end)
+            if let Some(damaged_range) = self
+                .damaged_range
+                .filter(|damaged_range| at.get() < damaged_range.end)
             {
                 let end = self
                     .next_offset
-                    .min(corrupt_range.end)
+                    .min(damaged_range.end)
                     .min(log.next_file_start(at).get());
-                self.append_until(end, Some(corrupt_range)).await?;
+                self.append_until(end, Some(damaged_range)).await?;
                 let store = self.replication.store.clone();
                 blocking(move || store.log_store().damage().save()).await?;
                 continue;
@@ -553,7 +553,7 @@ impl<'b> CopySession<'b> {
             // Append the intact records before the fault. Once the fault comes first, find out how far the damage
             // extends.
             match internal::intact_len(&self.unappended, at.get(), log.file_size()) {
-                0 => self.corrupt_range = Some(self.corrupt_range_at(at.get(), fault).await?),
+                0 => self.damaged_range = Some(self.damaged_range_at(at.get(), fault).await?),
                 intact_len => {
                     self.append_until(at.get() + intact_len as i64, None)
                         .await?
@@ -571,45 +571,45 @@ impl<'b> CopySession<'b> {
 
     /// Returns the damaged range at `at` if the damage is permanent. Otherwise fails: the slave then reconnects,
     /// which makes the master check and repair these bytes.
-    async fn corrupt_range_at(
+    async fn damaged_range_at(
         &self,
         at: i64,
         fault: ReplicaError,
-    ) -> Result<CorruptRange, CopyError> {
+    ) -> Result<DamagedRange, CopyError> {
         // Ask a mini-MQ master for the damaged ranges that it has given up repairing.
         let given_up = match (&self.protocol, self.replication.master.places()) {
             (Protocol::Frames { .. }, Some(master)) => {
                 let answer = self
                     .replication
                     .peers
-                    .corrupt_ranges(Target::new(&master.clients, TIMEOUT));
+                    .damaged_ranges(Target::new(&master.clients, TIMEOUT));
                 answer.await.unwrap_or_default()
             }
             _ => Vec::new(),
         };
-        let corrupt_range = match (given_up.iter().find(|part| part.contains(&at)), fault) {
-            (Some(part), _) => CorruptRange {
+        let damaged_range = match (given_up.iter().find(|part| part.contains(&at)), fault) {
+            (Some(part), _) => DamagedRange {
                 end: part.end,
                 state: DamageState::GivenUp,
             },
             // The same record has now arrived damaged twice, so reconnecting did not help. Copy it as it is, since
             // keeping this slave in sync matters more than one record. Its repair is retried after a restart.
             (None, ReplicaError::Damaged { size, .. })
-                if self.replication.master.record_corruption(at) =>
+                if self.replication.master.record_damage(at) =>
             {
-                CorruptRange {
+                DamagedRange {
                     end: at + size as i64,
                     state: DamageState::Skipped,
                 }
             }
             (None, fault @ ReplicaError::FileSize { .. }) => return Err(fault.into()),
-            (None, fault) => return Err(CopyError::CorruptRange(fault)),
+            (None, fault) => return Err(CopyError::DamagedRange(fault)),
         };
         tracing::error!(
             "the master's log is damaged from offset {at} to {}: copied as it is",
-            corrupt_range.end
+            damaged_range.end
         );
-        Ok(corrupt_range)
+        Ok(damaged_range)
     }
 
     /// Appends the received bytes up to the log offset `end`: whole records, or the part of a damaged range that lies
@@ -617,7 +617,7 @@ impl<'b> CopySession<'b> {
     async fn append_until(
         &mut self,
         end: i64,
-        corrupt_range: Option<CorruptRange>,
+        damaged_range: Option<DamagedRange>,
     ) -> Result<(), CopyError> {
         let _append_guard = self.replication.master.append_lock.lock().await;
         let store = &self.replication.store;
@@ -625,8 +625,8 @@ impl<'b> CopySession<'b> {
         while self.unappended_offset() < end {
             let at = PhysicalOffset(self.unappended_offset());
             let bytes = &self.unappended[..(end - at.get()) as usize];
-            let appended = match corrupt_range {
-                Some(corrupt_range) => internal::append_hole(store, at, bytes, corrupt_range.state),
+            let appended = match damaged_range {
+                Some(damaged_range) => internal::append_hole(store, at, bytes, damaged_range.state),
                 None => store.log_store().append_records(at, bytes),
             };
             match appended {

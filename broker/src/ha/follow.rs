@@ -42,21 +42,21 @@ const LOOKUP_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) fn record_start(store: &Store, at: i64) -> Result<i64, CopyError> {
     let log = store.log();
-    let corrupt_ranges = store.log_store().damage().ranges();
-    let after_corruption = corrupt_ranges
+    let damaged_ranges = store.log_store().damage().ranges();
+    let after_damage = damaged_ranges
         .iter()
         .map(|range| range.to.get())
         .rfind(|end| *end <= at);
     // Scan forward from the nearest known record boundary: the start of the file, or the end of a damaged range.
     let file_start = at - at.rem_euclid(log.file_size());
-    let mut scanner = LogScanner::over(log.clone(), file_start.max(after_corruption.unwrap_or(0)));
+    let mut scanner = LogScanner::over(log.clone(), file_start.max(after_damage.unwrap_or(0)));
     loop {
-        let corrupt_len = match scanner.step(at)? {
+        let damaged_len = match scanner.step(at)? {
             Step::Record(_) | Step::EndOfFile => continue,
             Step::Damaged { size, .. } => size as i64,
             Step::CaughtUp | Step::Nothing { .. } => break,
         };
-        scanner.seek(scanner.position() + corrupt_len);
+        scanner.seek(scanner.position() + damaged_len);
     }
     Ok(scanner.position().min(at))
 }

@@ -289,7 +289,7 @@ impl Replication {
             intact: epoch_state.intact,
             electable: self.role.files.is_electable()
                 && !self.role.is_stopping.load(Ordering::Relaxed)
-                && self.log.refuse_while_corrupt().is_ok()
+                && self.log.refuse_while_damaged().is_ok()
                 && self.has_users_to_lead(),
             leaving: leaving || declines_election,
             in_sync,

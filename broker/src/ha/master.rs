@@ -40,7 +40,7 @@ pub struct Master {
     pub(super) authorizing_master: Mutex<Option<String>>,
     /// Held while appending to the log and while deleting queues, so that no message arrives during a deletion.
     pub(super) append_lock: tokio::sync::Mutex<()>,
-    last_corrupt_offset: AtomicI64,
+    last_damaged_offset: AtomicI64,
     /// `Ok` if the slave is connected and its log is a prefix of the master's. `None` during the first attempt.
     connection: watch::Sender<Option<Result<(), String>>>,
     /// Whether the error in `connection` persists until an operator changes something.
@@ -74,7 +74,7 @@ impl Master {
             is_unreachable: watch::Sender::new(addresses.is_none()),
             addresses: watch::Sender::new(addresses),
             append_lock: tokio::sync::Mutex::default(),
-            last_corrupt_offset: AtomicI64::new(-1),
+            last_damaged_offset: AtomicI64::new(-1),
             connection: watch::Sender::new(None),
             needs_operator: AtomicBool::new(false),
             progress: Progress::default(),
@@ -174,8 +174,8 @@ impl Master {
     }
 
     /// Returns whether the same record arrived damaged last time too, which means that the master's copy is damaged.
-    pub(super) fn record_corruption(&self, at: i64) -> bool {
-        self.last_corrupt_offset.swap(at, Ordering::Relaxed) == at
+    pub(super) fn record_damage(&self, at: i64) -> bool {
+        self.last_damaged_offset.swap(at, Ordering::Relaxed) == at
     }
 
     /// The error that currently stops replication, if any.

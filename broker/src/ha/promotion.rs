@@ -129,7 +129,7 @@ impl Replication {
     }
 
     fn refuse_if_unfit(&self, force: bool) -> Result<(), Refusal> {
-        self.log.refuse_while_corrupt()?;
+        self.log.refuse_while_damaged()?;
         if let Some(reason) = self.promotion_blocker() {
             return Err(Refusal::error(reason));
         }

@@ -51,7 +51,7 @@ pub(super) enum LogMismatch {
     Differs(i64),
     /// The bytes at this offset differ although the epochs show that one log is a copy of the other.
     #[error("its log or this slave's is damaged at offset {0}")]
-    Corrupt(i64),
+    Damaged(i64),
     /// The epochs show that the master lost the end of its log.
     #[error("it lost its log from offset {0} on, which this slave still has")]
     Lost(i64),
@@ -224,7 +224,7 @@ impl CopyStart {
         let may_differ_earlier =
             at - self.from < self.min_match_len && self.from > self.local.first.max(1);
         if self.is_same_log {
-            Err(LogMismatch::Corrupt(at))
+            Err(LogMismatch::Damaged(at))
         } else if may_differ_earlier {
             Err(LogMismatch::CompareMore(self.from))
         } else {

@@ -73,13 +73,13 @@ impl Replication {
 
     /// Returns a message for the operator if damage remains.
     async fn repair_round(&self) -> Result<Option<String>, StoreError> {
-        let corruption = self.store.log_store().damage();
-        corruption.remove(&(0..self.store.log().min_offset().get()));
-        if corruption.has_reports() {
+        let damage = self.store.log_store().damage();
+        damage.remove(&(0..self.store.log().min_offset().get()));
+        if damage.has_reports() {
             let store = self.store.clone();
             blocking(move || internal::check_reports(&store)).await?;
         }
-        let parts = corruption.undecided();
+        let parts = damage.undecided();
         if parts.is_empty() {
             return Ok(None);
         }

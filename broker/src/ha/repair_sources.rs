@@ -164,17 +164,17 @@ impl<'a> RepairSources<'a> {
     /// Returns a copy of `part` if the local log or a member has one. Otherwise gives up once all members have said
     /// that they have none, or if `skipDamagedRecords` is set; until then, waits.
     pub(crate) async fn decide(&mut self, part: &DamagedPart) -> RepairAction {
-        let corrupt_range = part.log_range();
+        let damaged_range = part.log_range();
         // Try the local log first: a read error may have been transient, or the broker wrote a repaired copy before it
         // restarted.
-        if let Some(local) = may_block(|| local_intact_copy(self.store, &corrupt_range)) {
+        if let Some(local) = may_block(|| local_intact_copy(self.store, &damaged_range)) {
             return RepairAction::Copy(local);
         }
         let requested = match part.state {
             // Recovery has truncated the log at this part, without seeing where the damage ends. So request as much
             // as possible.
-            DamageState::LostEnd => corrupt_range.start..corrupt_range.start + MAX_REPAIR_LEN,
-            _ => corrupt_range.clone(),
+            DamageState::LostEnd => damaged_range.start..damaged_range.start + MAX_REPAIR_LEN,
+            _ => damaged_range.clone(),
         };
         let result = self.search(&requested).await;
         if let Some(copy) = result.best {
@@ -188,15 +188,15 @@ impl<'a> RepairSources<'a> {
             .as_ref()
             .is_some_and(|all| all.is_subset(&result.without_copy))
         {
-            return RepairAction::Wait(awaiting_repair_message(&corrupt_range));
+            return RepairAction::Wait(awaiting_repair_message(&damaged_range));
         }
         // No member has a copy. Keep waiting only for a part found at run time (`Waiting`) that fails with an I/O
         // error, since the disk may recover.
-        match may_block(|| read_local(self.store, first_chunk(&corrupt_range))) {
+        match may_block(|| read_local(self.store, first_chunk(&damaged_range))) {
             Err(error) if part.state == DamageState::Waiting => RepairAction::Wait(format!(
                 "the log cannot be read from offset {} to {} ({error}), and no other broker has a copy. Check the disk. If the \
                  error lasts, set skipDamagedRecords=true, which gives up these messages",
-                corrupt_range.start, corrupt_range.end
+                damaged_range.start, damaged_range.end
             )),
             _ => RepairAction::GiveUp,
         }

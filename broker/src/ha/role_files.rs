@@ -35,7 +35,7 @@ pub(crate) enum RoleError {
         "{path}: {key} is missing or wrong. The file says whether this broker is a master or a slave; delete it to have \
          brokerRole and brokerId of the configuration count, if no other broker is master in its place"
     )]
-    Corrupt { path: PathBuf, key: &'static str },
+    Damaged { path: PathBuf, key: &'static str },
     #[error(
         "the store belongs to the broker set {theirs}, but this broker has brokerName={own}: correct storePathRootDir or brokerName, \
          or use an empty store. To rename the whole set, delete {path} on each of its brokers"
@@ -201,7 +201,7 @@ impl RoleFiles {
                 let file = PropertiesFile::parse(&bytes).unwrap_or_default();
                 let assigned = AssignedRole::parse(&file).map_err(|key| {
                     let path = role_path.clone();
-                    RoleError::Corrupt { path, key }
+                    RoleError::Damaged { path, key }
                 })?;
                 Some(assigned)
             }

@@ -264,7 +264,7 @@ impl Replication {
             // persisted, so that the broker cannot begin it again after a restart.
             let epochs = self.store.log_store().epochs();
             let is_intact = epochs.is_none_or(|epoch_state| epoch_state.intact)
-                && self.log.unrepaired_corruption().is_none();
+                && self.log.unrepaired_damage().is_none();
             self.role.machine.lock().set_intact(is_intact);
             let unsaved = self.role.machine.lock().unsaved_epoch(committed);
             if let Some(epoch) = unsaved {
@@ -337,7 +337,7 @@ impl Replication {
                 self.slaves.apply_committed(version, slaves)
             }
             Action::BeginEpoch(beginning) => {
-                if let Some(reason) = self.log.unrepaired_corruption() {
+                if let Some(reason) = self.log.unrepaired_damage() {
                     return Err(Refusal::error(reason));
                 }
                 let store = self.store.clone();

@@ -32,7 +32,7 @@ impl Metadata {
                 self.identity.store_host.ip()
             )));
         }
-        self.log.refuse_while_corrupt()?;
+        self.log.refuse_while_damaged()?;
         let settings = self.group_or_create(group).ok_or_else(|| {
             let remark = format!("subscription group [{group}] does not exist, {FAQ}");
             self.missing_group_refusal(group, remark)

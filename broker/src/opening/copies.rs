@@ -50,7 +50,7 @@ impl Opener<'_> {
         loop {
             let gaps = opened.journal.gaps();
             let mut patches = self.patches_for_log(&opened)?;
-            let mut patched = opened.corrupt_ranges().undecided();
+            let mut patched = opened.damaged_ranges().undecided();
             patched.retain(|part| {
                 patches
                     .iter()
@@ -71,13 +71,13 @@ impl Opener<'_> {
             }
             // A range that is still damaged after its patch fails the start, unless `skipDamagedRecords` allows giving
             // it up.
-            let mut still_corrupt = opened.corrupt_ranges().undecided();
-            still_corrupt.retain(|part| {
+            let mut still_damaged = opened.damaged_ranges().undecided();
+            still_damaged.retain(|part| {
                 patched
                     .iter()
                     .any(|before| before.log_range() == part.log_range())
             });
-            for part in still_corrupt {
+            for part in still_damaged {
                 if !self.config.store.skip_damaged_records {
                     opened.close()?;
                     return Err(StartError::Setting(format!(
@@ -94,7 +94,7 @@ impl Opener<'_> {
     /// Fetches patches for the undecided ranges, until `MAX_REPAIR_LEN` bytes are reached. A master gives up the ranges
     /// that no member can supply.
     fn patches_for_log(&self, opened: &Opened) -> Result<Vec<Patch>, StoreError> {
-        let mut parts = opened.corrupt_ranges().undecided();
+        let mut parts = opened.damaged_ranges().undecided();
         // A truncated tail needs no patch if replication will restore it.
         parts
             .retain(|part| part.state != DamageState::LostEnd || !self.replication_restores_tail());
@@ -138,8 +138,8 @@ impl Opener<'_> {
         };
         let mut patches = Vec::new();
         for gap in opened.journal.gaps() {
-            if gap.cause == GapCause::Corrupt
-                && let Some(part) = opened.journal.log().corrupt_range(&gap)
+            if gap.cause == GapCause::Damaged
+                && let Some(part) = opened.journal.log().damaged_range(&gap)
                 && let Some(copy) =
                     copy_of(&part).or_else(|| local_intact_copy(&opened.store, &part))
             {
@@ -176,15 +176,15 @@ impl Opener<'_> {
         &self,
         opened: &Opened,
     ) -> Result<(), StoreError> {
-        if let Some(lost) = opened.corrupt_ranges().lost_end()
+        if let Some(lost) = opened.damaged_ranges().lost_end()
             && self.replication_restores_tail()
         {
             opened
                 .store
                 .log_store()
                 .update_epochs(|epochs| epochs.intact = false)?;
-            opened.corrupt_ranges().remove(&lost);
-            opened.corrupt_ranges().save()?;
+            opened.damaged_ranges().remove(&lost);
+            opened.damaged_ranges().save()?;
         }
         Ok(())
     }

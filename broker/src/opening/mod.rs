@@ -63,14 +63,14 @@ impl Opener<'_> {
         // A damaged range still awaits a copy, so this broker must not be master: new messages would take the queue
         // offsets of the missing ones. If there are unaccepted gaps too, the more helpful error about them below is
         // reported instead.
-        if let Some(corrupt_range) = opened.corrupt_ranges().first_unrepaired()
+        if let Some(damaged_range) = opened.damaged_ranges().first_unrepaired()
             && (gaps.is_empty() || journal.log().are_accepted(&gaps))
         {
             if !may_become_slave {
                 opened.close()?;
-                return Err(StartError::Setting(awaiting_repair_message(&corrupt_range)));
+                return Err(StartError::Setting(awaiting_repair_message(&damaged_range)));
             }
-            tracing::error!("{}", awaiting_repair_message(&corrupt_range));
+            tracing::error!("{}", awaiting_repair_message(&damaged_range));
         }
         if gaps.is_empty() {
             // The journal is complete. Import any JSON files that this broker did not export itself, such as those of
@@ -94,7 +94,7 @@ impl Opener<'_> {
         // A log with epochs is replicated, so another member may yet repair it. From now on, let reads of damaged
         // records wait for that. This was off so far, because rebuilding the tables had to skip such records.
         if opened.store.log_store().epochs().is_some() {
-            opened.corrupt_ranges().let_readers_wait();
+            opened.damaged_ranges().let_readers_wait();
         }
         Ok(opened)
     }
@@ -179,7 +179,7 @@ impl Opener<'_> {
 }
 
 impl Opened {
-    fn corrupt_ranges(&self) -> &DamageList {
+    fn damaged_ranges(&self) -> &DamageList {
         self.store.log_store().damage()
     }
 

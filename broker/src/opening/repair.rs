@@ -51,11 +51,11 @@ pub(crate) fn repair_in(
     let opened = opener.open_and_repair()?;
     let gaps = opened.journal.gaps();
     let lines = if gaps.is_empty()
-        && let Some(corrupt_range) = opened.corrupt_ranges().first_unrepaired()
+        && let Some(damaged_range) = opened.damaged_ranges().first_unrepaired()
     {
         Ok(vec![format!(
             "The journal is whole, but messages are damaged at offset {}. Start the other members and then this broker, which asks them for a copy.",
-            corrupt_range.start
+            damaged_range.start
         )])
     } else if gaps.is_empty() {
         Ok(vec![
@@ -78,14 +78,14 @@ pub(crate) fn repair_in(
         // The store also lists these gaps as damaged ranges that await repair, which would make readers wait. Resolve
         // those ranges: a truncated end of the log is left for replication to restore, and any other range is given up,
         // so that readers skip it.
-        for corrupt_range in opened.corrupt_ranges().undecided() {
+        for damaged_range in opened.damaged_ranges().undecided() {
             if gaps
                 .iter()
-                .any(|gap| corrupt_range.log_range().contains(&gap.at))
+                .any(|gap| damaged_range.log_range().contains(&gap.at))
             {
-                match corrupt_range.state {
+                match damaged_range.state {
                     DamageState::LostEnd => opener.leave_truncated_tail_to_replication(&opened)?,
-                    _ => internal::give_up(&opened.store, &corrupt_range)?,
+                    _ => internal::give_up(&opened.store, &damaged_range)?,
                 }
             }
         }

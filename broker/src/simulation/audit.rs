@@ -49,7 +49,7 @@ impl Audit {
     }
 
     /// Stops comparing the last record if the simulation has damaged it at log offset `at`.
-    pub(super) fn record_corruption(&mut self, at: i64) {
+    pub(super) fn record_damage(&mut self, at: i64) {
         self.last_record.take_if(|(range, _)| range.contains(&at));
     }
 

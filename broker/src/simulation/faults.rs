@@ -8,7 +8,7 @@ use minimq_store::io::Disk;
 
 use crate::ha::epochs_of;
 
-use super::corruption::{CORRUPTION_LIST_FILES, CorruptionKind, RecordAtRisk};
+use super::damage::{DAMAGE_LIST_FILES, DamageKind, RecordAtRisk};
 use super::host::{Host, LOG_FILE_SIZE};
 use super::network::NAME_SERVERS;
 use super::scenario::Topology;
@@ -29,7 +29,7 @@ pub(super) const ALL: [Fault; 12] = [
     delete_old_files,
     delete_old_files,
     fill_disk,
-    corrupt_journal_record,
+    damage_journal_record,
     skew_clock,
     stop_filter_server,
 ];
@@ -44,7 +44,7 @@ pub(super) const BROKER_FAULTS: [Fault; 9] = [
     replace_member,
     delete_old_files,
     fill_disk,
-    corrupt_journal_record,
+    damage_journal_record,
 ];
 
 /// Faults that are always enabled for a set whose master is elected.
@@ -55,7 +55,7 @@ pub(super) const ELECTION_FAULTS: [Fault; 4] =
 pub(super) const RESTARTS: [Fault; 2] = [kill, hand_over];
 
 /// The folders and files of a store that may be damaged. Repeated entries are chosen more often.
-const CORRUPTION_TARGETS: [&str; 12] = [
+const DAMAGE_TARGETS: [&str; 12] = [
     "commitlog",
     "commitlog",
     "commitlog",
@@ -108,7 +108,7 @@ impl SimulatedSet {
             host.is_up()
                 && host.stall.is_none()
                 && host.records_at_risk.is_empty()
-                && host.broker().log.refuse_while_corrupt().is_ok()
+                && host.broker().log.refuse_while_damaged().is_ok()
                 && host.is_log_intact()
         };
         self.scenario.topology == Topology::Elected
@@ -276,7 +276,7 @@ fn fill_disk(set: &mut SimulatedSet) {
 }
 
 /// Kills a broker, and flips a bit in the body of a journal record in its last log file.
-fn corrupt_journal_record(set: &mut SimulatedSet) {
+fn damage_journal_record(set: &mut SimulatedSet) {
     let Some(host_index) = set.pick_redundant_victim() else {
         return;
     };
@@ -292,7 +292,7 @@ fn corrupt_journal_record(set: &mut SimulatedSet) {
     records.retain(|victim| victim.is_of_journal);
     let last = records.last().filter(|_| set.rng.bool());
     if let Some(victim) = last.or(set.rng.choice(&records)) {
-        host.corrupt_log(victim.body_byte_offset);
+        host.damage_log(victim.body_byte_offset);
         set.log_event(format!(
             "{host_index} is killed, and its log is damaged at {}",
             victim.log_offset
@@ -300,28 +300,26 @@ fn corrupt_journal_record(set: &mut SimulatedSet) {
     }
 }
 
-pub(super) fn corrupt_file(set: &mut SimulatedSet) {
+pub(super) fn damage_file(set: &mut SimulatedSet) {
     let Some(host_index) = set.pick_redundant_victim() else {
         return;
     };
     let host = &mut set.hosts[host_index];
-    let corruption = set.rng.choice(CorruptionKind::ALL).unwrap();
-    let target = host
-        .root()
-        .join(set.rng.choice(CORRUPTION_TARGETS).unwrap());
+    let damage = set.rng.choice(DamageKind::ALL).unwrap();
+    let target = host.root().join(set.rng.choice(DAMAGE_TARGETS).unwrap());
     let log_files = host.broker().store.log().file_list();
     let mut paths = host.disk.paths();
     paths.retain(|path| path.starts_with(&target));
     // Never delete the only log file: a broker that finds none refuses to start, suspecting an unmounted volume.
     paths.retain(|path| {
-        corruption != CorruptionKind::Delete || log_files.len() > 1 || *path != log_files[0].0
+        damage != DamageKind::Delete || log_files.len() > 1 || *path != log_files[0].0
     });
     // Leave a host alone while its disk is limited by `fill_disk`.
     let Some(path) = set.rng.choice(paths).filter(|_| !host.has_small_disk) else {
         return;
     };
     // Flush first: the store can detect vanished records only if the checkpoint covers them.
-    if corruption != CorruptionKind::FlipBit {
+    if damage != DamageKind::FlipBit {
         host.flush();
     }
     host.kill();
@@ -333,7 +331,7 @@ pub(super) fn corrupt_file(set: &mut SimulatedSet) {
             .filter(|victim| victim.log_offset < set.audit.position());
         host.records_at_risk.extend(confirmed);
     }
-    let at = corruption.apply(&host.disk, &path, &mut set.rng);
+    let at = damage.apply(&host.disk, &path, &mut set.rng);
     // A broker refuses to start with a damaged `epochs` file, and asks the operator to move it away. Do that here.
     if path.ends_with("epochs") {
         host.disk.remove_file(&path).unwrap();
@@ -342,30 +340,30 @@ pub(super) fn corrupt_file(set: &mut SimulatedSet) {
     host.may_have_lost_epochs |= path.ends_with("epochs") || path.ends_with("checkpoint");
     let file = path.strip_prefix(host.root()).unwrap().display();
     set.log_event(format!(
-        "{host_index} is killed, and {file} suffers {corruption:?} at {at:?}"
+        "{host_index} is killed, and {file} suffers {damage:?} at {at:?}"
     ));
     // Use a separate generator: drawing from `set.rng` would change the runs of the seeds kept as regression tests.
     let mut rng = Rng::with_seed(at.unwrap_or(0) as u64);
     if target.ends_with("commitlog") && rng.u8(..4) == 0 {
-        corrupt_corruption_list(set, host_index, &mut rng);
+        damage_the_damage_list(set, host_index, &mut rng);
     }
 }
 
 /// Damages a file in which the store lists the log's damaged ranges. First starts the store and kills it before any
 /// repair, so that the list has entries.
-fn corrupt_corruption_list(set: &mut SimulatedSet, host_index: usize, rng: &mut Rng) {
+fn damage_the_damage_list(set: &mut SimulatedSet, host_index: usize, rng: &mut Rng) {
     let host = &mut set.hosts[host_index];
     host.interrupt_start();
-    let (list, corruption) = (
-        rng.choice(CORRUPTION_LIST_FILES).unwrap(),
-        rng.choice(CorruptionKind::ALL).unwrap(),
+    let (list, damage) = (
+        rng.choice(DAMAGE_LIST_FILES).unwrap(),
+        rng.choice(DamageKind::ALL).unwrap(),
     );
-    let at = corruption.apply(&host.disk, &host.root().join(list), rng);
+    let at = damage.apply(&host.disk, &host.root().join(list), rng);
     // If the start fails on the damaged list, `interrupt_start` removes the lists, as the error advises an operator to
     // do.
     host.interrupt_start();
     set.log_event(format!(
-        "a start of {host_index} is interrupted, and {list} suffers {corruption:?} at {at:?}"
+        "a start of {host_index} is interrupted, and {list} suffers {damage:?} at {at:?}"
     ));
 }
 

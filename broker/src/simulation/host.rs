@@ -29,7 +29,7 @@ use crate::services::Broker;
 
 use super::actors::SimulatedProducers;
 use super::archive::ArchiveAudit;
-use super::corruption::{RecordAtRisk, open_as_advised};
+use super::damage::{RecordAtRisk, open_as_advised};
 use super::filter_server::SimulatedFilterServer;
 use super::model::Model;
 use super::name_servers::{self, NameServer};
@@ -306,7 +306,7 @@ impl Host {
     }
 
     /// Flips one bit of the commit log. The broker must be down.
-    pub(super) fn corrupt_log(&self, offset: u64) {
+    pub(super) fn damage_log(&self, offset: u64) {
         let path = self.log_file_at(offset);
         let mut bytes = self.disk.content(&path).unwrap();
         bytes[(offset % LOG_FILE_SIZE) as usize] ^= 1;

@@ -12,7 +12,7 @@ use minimq_store::{
     AppendMessage, Blocking, GetRequest, NoFilter, PhysicalOffset, QueueOffset, Store, StoreConfig,
 };
 
-use super::corruption::{CorruptionKind, open_as_advised};
+use super::damage::{DamageKind, open_as_advised};
 use super::host::LOG_FILE_SIZE;
 use super::log_event;
 use super::world::World;
@@ -48,7 +48,7 @@ pub(super) fn run(mut world: World) {
             store.close().unwrap();
         }
         disk = internal::disk_after_kill(&disk);
-        let touched = corrupt_file(&disk, rng);
+        let touched = damage_file(&disk, rng);
         let Some(opened) = open(&disk) else {
             return;
         };
@@ -140,7 +140,7 @@ fn log_offset_of(path: &Path) -> Option<i64> {
 
 /// Damages a random file: half of the time in the commit log, otherwise in any top-level entry of the store. Returns
 /// the affected range of the log, which is empty for other files.
-fn corrupt_file(disk: &SimulatedDisk, rng: &mut Rng) -> Range<i64> {
+fn damage_file(disk: &SimulatedDisk, rng: &mut Rng) -> Range<i64> {
     let entries = disk.list(Path::new(ROOT)).unwrap();
     let random_entry = &rng.choice(&entries).unwrap().name;
     let target = Path::new(ROOT).join(if rng.bool() {
@@ -153,16 +153,16 @@ fn corrupt_file(disk: &SimulatedDisk, rng: &mut Rng) -> Range<i64> {
     let Some(path) = rng.choice(paths) else {
         return 0..0;
     };
-    let corruption = rng.choice(CorruptionKind::ALL).unwrap();
-    let at = corruption.apply(disk, &path, rng);
+    let damage = rng.choice(DamageKind::ALL).unwrap();
+    let at = damage.apply(disk, &path, rng);
     log_event(format_args!(
-        "{} suffers {corruption:?} at {at:?}",
+        "{} suffers {damage:?} at {at:?}",
         path.display()
     ));
     let Some((base, at)) = log_offset_of(&path).zip(at) else {
         return 0..0;
     };
-    let changed = corruption.extent(at, LOG_FILE_SIZE as usize);
+    let changed = damage.extent(at, LOG_FILE_SIZE as usize);
     base + changed.start as i64..base + changed.end as i64
 }
 
@@ -174,8 +174,8 @@ fn scrub(store: &Store) {
     while !pass.is_finished() {
         pass.advance(store, LOG_FILE_SIZE).unwrap();
     }
-    for corrupt_range in store.log_store().damage().undecided() {
-        internal::give_up(store, &corrupt_range).unwrap();
+    for damaged_range in store.log_store().damage().undecided() {
+        internal::give_up(store, &damaged_range).unwrap();
     }
 }
 

@@ -31,7 +31,7 @@ mod archive;
 mod audit;
 mod client;
 mod cluster;
-mod corruption;
+mod damage;
 mod faults;
 mod filter_server;
 mod host;
@@ -161,7 +161,7 @@ fn whole_brokers_lose_nothing_under_any_work_and_faults() {
 
 #[test]
 fn whole_sets_repair_the_messages_that_their_disks_damage() {
-    run_seeds(World::run_with_corruption);
+    run_seeds(World::run_with_damage);
 }
 
 #[test]

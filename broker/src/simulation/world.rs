@@ -70,8 +70,8 @@ impl World {
     }
 
     /// Runs one set with an elected master under frequent damage to files, and checks that all records are repaired.
-    pub(super) fn run_with_corruption(mut self) {
-        self.run_elected_set(&[faults::corrupt_file as Fault; 6]);
+    pub(super) fn run_with_damage(mut self) {
+        self.run_elected_set(&[faults::damage_file as Fault; 6]);
         self.poll_until_done(0, |world| {
             let mut hosts = world.sets[0].hosts.iter();
             let record = hosts.find_map(|host| host.records_at_risk.first())?;

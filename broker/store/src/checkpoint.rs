@@ -455,11 +455,11 @@ mod tests {
         checkpoint.raise_confirmed(640);
         let bytes = checkpoint.encode();
         assert_eq!(CheckpointFile::parse(&bytes).confirmed, 650);
-        let (mut of_earlier_release, mut of_rocketmq, mut corrupt) = (bytes, bytes, bytes);
+        let (mut of_earlier_release, mut of_rocketmq, mut damaged) = (bytes, bytes, bytes);
         of_earlier_release[CONFIRMED_AT..].fill(0);
         of_rocketmq[7] = 12;
-        corrupt[CONFIRMED_AT + 5] ^= 1;
-        for bytes in [of_earlier_release, of_rocketmq, corrupt] {
+        damaged[CONFIRMED_AT + 5] ^= 1;
+        for bytes in [of_earlier_release, of_rocketmq, damaged] {
             assert_eq!(CheckpointFile::parse(&bytes).confirmed, 0);
         }
     }

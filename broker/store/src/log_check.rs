@@ -31,8 +31,8 @@ pub(crate) fn check_records(
     let mut scanner = LogScanner::over_files(Arc::clone(&files), from, VerifyBody::Crc);
     while scanner.position() < range.end.min(log_end) {
         let offset = scanner.position();
-        if let Some(known_corruption) = damage.part_at(PhysicalOffset(offset)) {
-            scanner.seek(known_corruption.log_range().end);
+        if let Some(known_damage) = damage.part_at(PhysicalOffset(offset)) {
+            scanner.seek(known_damage.log_range().end);
             continue;
         }
         let (size, record, reason) = match scanner.step(log_end)? {
@@ -55,7 +55,7 @@ pub(crate) fn check_records(
         let to = match size {
             Some(size) => offset + size as i64,
             None => RecordSearch::new(&files)
-                .end_of_corruption(offset, log_end, |_| true, indexed_record_starts)?
+                .end_of_damage(offset, log_end, |_| true, indexed_record_starts)?
                 .unwrap_or(log_end),
         };
         tracing::error!(from = offset, to, reason, "damaged part of the commit log");

@@ -35,7 +35,7 @@ const MAX_SEARCH_BYTES: i64 = 16 << 20;
 ///
 /// 1. The record with which the journal's consume queue ended before recovery, if the queue is shorter now.
 /// 2. Journal records that recovery has truncated from the log (`report.cut`).
-/// 3. A damaged record that recovery has recognised as the journal's by its header (`last_corrupt_record`).
+/// 3. A damaged record that recovery has recognised as the journal's by its header (`last_damaged_record`).
 /// 4. Damaged ranges whose bytes contain the journal's topic name.
 #[must_use]
 pub fn lost_journal_end(store: &Store) -> Option<Range<i64>> {
@@ -76,7 +76,7 @@ pub fn lost_journal_end(store: &Store) -> Option<Range<i64>> {
             may_be_last_record(log_range) && contains_journal_topic(store, log_range)
         });
     flushed_candidates
-        .chain(pre_recovery.last_corrupt_record.clone())
+        .chain(pre_recovery.last_damaged_record.clone())
         .filter(may_be_last_record)
         .chain(damaged)
         .max_by_key(|log_range| log_range.start)

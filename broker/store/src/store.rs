@@ -133,15 +133,14 @@ impl Store {
         queues.raise_min(log_min)?;
         // Loading has left the last entries of each queue in memory.
         queues.release_idle_memory();
-        let (corruption, write_gate) =
-            (Arc::clone(log_store.damage()), Arc::clone(log_store.gate()));
+        let (damage, write_gate) = (Arc::clone(log_store.damage()), Arc::clone(log_store.gate()));
         // The setting was checked when the log was opened.
         let delay_levels =
             Arc::new(DelayLevels::parse(&config.message_delay_level).unwrap_or_default());
         let dispatcher = Arc::new(Dispatcher::new(
             Arc::clone(&log),
             Arc::clone(&queues),
-            Arc::clone(&corruption),
+            Arc::clone(&damage),
             Arc::clone(&delay_levels),
             Arc::clone(&write_gate),
         ));
@@ -151,7 +150,7 @@ impl Store {
                 log,
                 index,
                 Arc::clone(&dispatcher),
-                Arc::clone(&corruption),
+                Arc::clone(&damage),
                 Arc::clone(&delay_levels),
             ))
         });
@@ -160,7 +159,7 @@ impl Store {
             Arc::clone(&log),
             Arc::clone(&queues),
             Arc::clone(&index),
-            corruption,
+            damage,
             delay_levels,
         ));
         let checkpointer = Checkpointer::new(
@@ -550,14 +549,14 @@ impl Store {
     }
 }
 
-/// Keeps new messages from reusing the queue offsets of messages in the corrupt ranges that recovery has found.
+/// Keeps new messages from reusing the queue offsets of messages in the damaged ranges that recovery has found.
 fn finish_queue_recovery(queues: &ConsumeQueues, log_store: &LogStore) -> Result<(), StoreError> {
-    let corruption_end = log_store
+    let damage_end = log_store
         .damage()
         .ranges()
         .last()
         .map_or(0, |range| range.to.get());
-    let rebuilt = queues.finish_recovery(corruption_end, log_store.log().max_offset().get())?;
+    let rebuilt = queues.finish_recovery(damage_end, log_store.log().max_offset().get())?;
     add(&log_store.log().check_counters.rebuilt_queues, rebuilt);
     log_store.with_queue_offsets(|offsets| {
         queues

@@ -476,7 +476,7 @@ async fn a_member_of_a_set_with_elections_takes_no_damaged_export_for_an_edit() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_corrupt_deletion_in_the_list_of_queues_neither_hides_nor_revives_messages() {
+async fn a_damaged_deletion_in_the_list_of_queues_neither_hides_nor_revives_messages() {
     let mut broker = Harness::start(&[]).await;
     for topic in ["T0", "T1", "Gone"] {
         broker.create_topic(topic, 1).await;
@@ -487,7 +487,7 @@ async fn a_corrupt_deletion_in_the_list_of_queues_neither_hides_nor_revives_mess
     done(&broker, delete_topic("Gone")).await;
     broker.create_topic("T0", 1).await;
     broker.send("T0", &[], "new").await;
-    for (intact, corrupt) in [
+    for (intact, damaged) in [
         ("T0\tdeleted\t", "T0\tdeleted\t9"),
         ("T0\tdeleted\t", "T0\tdeleted\t1\t"),
         ("T0\tdeleted", "T1\tdeleted"),
@@ -498,14 +498,14 @@ async fn a_corrupt_deletion_in_the_list_of_queues_neither_hides_nor_revives_mess
             let path = config.with_file_name("queues");
             let text = std::fs::read_to_string(&path).unwrap();
             assert!(text.contains(intact), "{text}");
-            std::fs::write(path, text.replace(intact, corrupt)).unwrap();
+            std::fs::write(path, text.replace(intact, damaged)).unwrap();
         };
         broker = broker.restart_after(damage).await;
-        assert_eq!(texts(&broker, "T0").await, ["new"], "{corrupt}");
-        assert_eq!(texts(&broker, "T1").await, ["old", "older"], "{corrupt}");
+        assert_eq!(texts(&broker, "T0").await, ["new"], "{damaged}");
+        assert_eq!(texts(&broker, "T1").await, ["old", "older"], "{damaged}");
         let log_store = broker.broker.store.log_store();
         let next = ["T0", "Gone"].map(|topic| log_store.next_queue_offset(topic, 0).get());
-        assert_eq!(next, [1, 0], "{corrupt}");
+        assert_eq!(next, [1, 0], "{damaged}");
         assert!(broker.broker.store.queues().of_topic("Gone").is_empty());
     }
     broker.stop().await;

@@ -160,7 +160,7 @@ async fn run_batch_sender(shared: Arc<ProducerState>, queue: MessageQueue) {
             let mut by_queue = pending_by_queue.lock();
             let pending = by_queue
                 .get_mut(&queue)
-                .expect("only this task removes its lane");
+                .expect("only this task removes its pending queue");
             let Some((_, first)) = pending.waiting.front() else {
                 by_queue.remove(&queue);
                 guard.1 = None;

@@ -326,21 +326,21 @@ async fn check_records_and_subscriptions(
 ) {
     let answers = cx
         .map_concurrently(responding, |address| async {
-            let corrupt = cx.admin.damaged_records(&address.addr).await;
+            let damaged = cx.admin.damaged_records(&address.addr).await;
             let mixed = cx.admin.mixed_subscriptions(&address.addr).await;
-            (corrupt, mixed)
+            (damaged, mixed)
         })
         .await;
-    for (address, (corrupt, mixed)) in responding.iter().zip(answers) {
-        if let Ok(corrupt) = corrupt
-            && !corrupt.records.is_empty()
+    for (address, (damaged, mixed)) in responding.iter().zip(answers) {
+        if let Ok(damaged) = damaged
+            && !damaged.records.is_empty()
         {
             findings.push(finding(
                 Severity::Error,
                 "damaged records",
                 format!(
                     "{} of the commit log at {}",
-                    text::count(corrupt.records.len(), "part"),
+                    text::count(damaged.records.len(), "part"),
                     address.addr
                 ),
                 "this broker does not deliver their messages",

@@ -29,7 +29,7 @@ use crate::blocking::in_thread;
 
 const FILE_NAME: &str = "log";
 const TEMP_NAME: &str = "log.next";
-const CORRUPT_NAME: &str = "log.corrupt";
+const DAMAGED_NAME: &str = "log.corrupt";
 const STALLED_AFTER: Duration = Duration::from_secs(1);
 const MAGIC: [u8; 4] = *b"mqRL";
 const HEADER_LEN: usize = 20;
@@ -187,7 +187,7 @@ pub enum LogError {
 
 /// What to do if the synced part of the log is damaged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum IfCorrupt {
+pub(super) enum IfDamaged {
     /// Fail to start. Used if there is no peer to copy the log from, so that only an operator can decide to discard it.
     Refuse,
     /// The file is renamed, and the name server joins its peers as a new member.
@@ -238,7 +238,7 @@ impl Log {
         folder: Arc<dyn Folder>,
         path: PathBuf,
         id: u64,
-        if_corrupt: IfCorrupt,
+        if_damaged: IfDamaged,
     ) -> Result<Self, LogError> {
         let io_error = |source| LogError::Io {
             path: path.clone(),
@@ -251,14 +251,14 @@ impl Log {
             Err(at) => {
                 // The votes of the old id are lost, so the empty log belongs to a new incarnation.
                 let raft_id = ServerId(id).new_incarnation();
-                let Some(raft_id) = raft_id.filter(|_| if_corrupt == IfCorrupt::Rejoin) else {
+                let Some(raft_id) = raft_id.filter(|_| if_damaged == IfDamaged::Rejoin) else {
                     return Err(LogError::Damaged { path, at });
                 };
-                folder.rename(FILE_NAME, CORRUPT_NAME).map_err(io_error)?;
+                folder.rename(FILE_NAME, DAMAGED_NAME).map_err(io_error)?;
                 tracing::error!(
-                    "the Raft log is corrupt at byte {at}, and is kept as {}. This name server copies the log from the others as a new \
+                    "the Raft log is damaged at byte {at}, and is kept as {}. This name server copies the log from the others as a new \
                      member. Check the disk",
-                    path.join(CORRUPT_NAME).display()
+                    path.join(DAMAGED_NAME).display()
                 );
                 let mut content = Content::default();
                 content.apply(Record::Owner(raft_id, ServerIdentity::new()));
@@ -462,11 +462,11 @@ fn replay(bytes: &[u8]) -> Result<(Content, usize), usize> {
     }
     // Decoding stopped at `at`. That is the end or a torn write, unless a valid record further on says that the file
     // was synced beyond `at`.
-    let proves_corruption = |later: &usize| {
+    let proves_damage = |later: &usize| {
         let record = decode(bytes.get(*later..).unwrap_or_default());
         record.is_some_and(|(_, synced, _)| synced > at as u64)
     };
-    match (at + 1..bytes.len()).find(proves_corruption) {
+    match (at + 1..bytes.len()).find(proves_damage) {
         Some(_) => Err(at),
         None => Ok((content, at)),
     }

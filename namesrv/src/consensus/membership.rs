@@ -228,7 +228,7 @@ impl Consensus {
             // not silently start an empty one.
             if let Some((id, _)) = hellos.iter().find(|(id, hello)| hello.member(**id) != id.0) {
                 return Err(format!(
-                    "{id} has given up a corrupt or outdated Raft log, and no other name server has a copy. To begin without it, stop all, \
+                    "{id} has given up a damaged or outdated Raft log, and no other name server has a copy. To begin without it, stop all, \
                      remove the Raft log of each (controllerStorePath), and start them again. Then rebuild a catalog with `mqadmin cluster init`"
                 ));
             }

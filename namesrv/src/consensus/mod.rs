@@ -69,7 +69,7 @@ pub use network::{Greeting, GreetingError, greet};
 use crate::catalog::CatalogServer;
 use crate::config::NamesrvConfig;
 use disk::RealFolder;
-use log::{IfCorrupt, Log};
+use log::{IfDamaged, Log};
 use machine::Machine;
 use network::Network;
 use peers::{Peers, ServerId};
@@ -177,11 +177,11 @@ impl Consensus {
             None => Arc::new(open_real_folder(&path)?),
         };
         // A damaged log can be replaced from the peers, but a single name server has none.
-        let if_corrupt = match peers.ids().count() {
-            1 => IfCorrupt::Refuse,
-            _ => IfCorrupt::Rejoin,
+        let if_damaged = match peers.ids().count() {
+            1 => IfDamaged::Refuse,
+            _ => IfDamaged::Rejoin,
         };
-        let log = Arc::new(Log::open(folder, path.clone(), id.0, if_corrupt)?);
+        let log = Arc::new(Log::open(folder, path.clone(), id.0, if_damaged)?);
         if !checks_access && log.read(log::Content::needs_access_control) {
             let remark = "its catalog may hold passwords, but access control is off: set aclEnable=true, or give minimq its \
                           earlier settings. To do without access control, switch it off at the brokers, remove this folder \

@@ -19,7 +19,7 @@ use serde_json::json;
 use super::Types;
 use super::compaction::{Compaction, CompactionPlanner};
 use super::disk::{Folder, LogFile};
-use super::log::{Content, IfCorrupt, Log, LogError, Record};
+use super::log::{Content, IfDamaged, Log, LogError, Record};
 use super::payload::{AnyCommand, CommittedState};
 use super::storage::{StateMachine, Storage};
 
@@ -80,7 +80,7 @@ fn open(disk: &SimulatedDisk) -> Result<Log, LogError> {
         Arc::new(SimulatedFolder(disk.clone())),
         path(""),
         0,
-        IfCorrupt::Refuse,
+        IfDamaged::Refuse,
     )
 }
 
@@ -281,7 +281,7 @@ fn a_log_is_used_by_one_name_server_at_a_time_and_under_its_own_id() {
     let folder = tempfile::tempdir().unwrap();
     let open = |id| {
         let real = super::disk::RealFolder::open(folder.path())?;
-        let log = Log::open(Arc::new(real), folder.path().into(), id, IfCorrupt::Refuse);
+        let log = Log::open(Arc::new(real), folder.path().into(), id, IfDamaged::Refuse);
         log.map_err(io::Error::other)
     };
     let log = open(1).unwrap();

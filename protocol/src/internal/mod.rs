@@ -44,7 +44,7 @@ pub const PROBE_FIELD: &str = "probe";
 
 /// In a `READ_LOG` request, with which the backup tool reads the commit log: reports that the record at the requested
 /// offset is damaged. The broker then checks that record.
-pub const CORRUPT_FIELD: &str = "damaged";
+pub const DAMAGED_FIELD: &str = "damaged";
 
 /// In the answer to `BEGIN_BACKUP`: the end of the range is not confirmed, so a failover may remove it.
 pub const UNCONFIRMED_FIELD: &str = "unconfirmed";

@@ -122,13 +122,14 @@ pub fn check(bytes: &[u8], verify_body: VerifyBody) -> Verdict<'_> {
         VerifyBody::Crc => match ChecksumStatus::of(&record) {
             ChecksumStatus::Valid => None,
             ChecksumStatus::Mismatch => {
-                body_corruption(&record).or_else(|| Some(Damage::broken_seal(&record)))
+                body_damage(&record).or_else(|| Some(Damage::broken_seal(&record)))
             }
-            ChecksumStatus::Absent => body_corruption(&record).or_else(|| text_corruption(&record)),
+            ChecksumStatus::Absent => body_damage(&record).or_else(|| text_damage(&record)),
         },
         // Suspicious text is not damage if the seal is valid: the producer wrote it that way.
-        VerifyBody::Skip => text_corruption(&record)
-            .filter(|_| ChecksumStatus::of(&record) != ChecksumStatus::Valid),
+        VerifyBody::Skip => {
+            text_damage(&record).filter(|_| ChecksumStatus::of(&record) != ChecksumStatus::Valid)
+        }
     };
     match damage {
         None => Verdict::Whole(record),
@@ -141,14 +142,14 @@ pub fn check(bytes: &[u8], verify_body: VerifyBody) -> Verdict<'_> {
     }
 }
 
-fn body_corruption(record: &RecordRef<'_>) -> Option<Damage> {
+fn body_damage(record: &RecordRef<'_>) -> Option<Damage> {
     (!record.body_crc_holds()).then(|| Damage::BodyCrc {
         stored: record.body_crc(),
         computed: crate::crc::body_crc(record.body()),
     })
 }
 
-fn text_corruption(record: &RecordRef<'_>) -> Option<Damage> {
+fn text_damage(record: &RecordRef<'_>) -> Option<Damage> {
     if record.topic().as_bytes().contains(&0) {
         return Some(Damage::TopicZeroByte);
     }

@@ -418,15 +418,15 @@ async fn fetch_batch(
             return Err(refusal);
         }
     };
-    let corrupt = |error: &dyn std::fmt::Display| {
+    let damaged = |error: &dyn std::fmt::Display| {
         Refusal::new(
             code::INTERNAL_SERVER_ERROR,
             format!("the answer of broker {broker} is damaged: {error}"),
         )
     };
-    let header: PopMessageResponse<'_> = answer.header().map_err(|error| corrupt(&error))?;
+    let header: PopMessageResponse<'_> = answer.header().map_err(|error| damaged(&error))?;
     let records: std::result::Result<Vec<_>, _> = split_records(answer.body.clone()).collect();
-    let records = records.map_err(|error| corrupt(&error))?;
+    let records = records.map_err(|error| damaged(&error))?;
     let tags = receive
         .tags
         .as_deref()

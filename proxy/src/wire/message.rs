@@ -197,7 +197,7 @@ pub(crate) fn validate(
 
 /// Decompresses a body and checks its size. Bodies are stored uncompressed, because remoting clients cannot read gzip.
 fn plain_body(body: Bytes, encoding: i32, max_len: usize) -> Result<Bytes> {
-    let corrupt = |error: &dyn std::fmt::Display| {
+    let damaged = |error: &dyn std::fmt::Display| {
         Refusal::new(
             code::MESSAGE_CORRUPTED,
             format!("the body is marked as GZIP, but cannot be unpacked: {error}"),
@@ -216,7 +216,7 @@ fn plain_body(body: Bytes, encoding: i32, max_len: usize) -> Result<Bytes> {
             decoder
                 .take(max_len as u64 + 1)
                 .read_to_end(&mut plain)
-                .map_err(|error| corrupt(&error))?;
+                .map_err(|error| damaged(&error))?;
             plain.into_boxed_slice().into()
         }
         // The C++ SDK labels zlib data as GZIP.
@@ -224,7 +224,7 @@ fn plain_body(body: Bytes, encoding: i32, max_len: usize) -> Result<Bytes> {
             match CompressionType::Zlib.decompress(compressed, max_len) {
                 Ok(plain) => plain.into_boxed_slice().into(),
                 Err(CompressionError::TooLarge { .. }) => return Err(too_large()),
-                Err(error) => return Err(corrupt(&error)),
+                Err(error) => return Err(damaged(&error)),
             }
         }
         _ => body,

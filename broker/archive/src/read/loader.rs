@@ -220,7 +220,7 @@ impl Loader {
                         storage.read(&index.name, range).await?,
                     );
                     Ok(vec![
-                        page.map_err(|how| storage.corruption_error(&index.name, how)),
+                        page.map_err(|how| storage.damage_error(&index.name, how)),
                     ])
                 },
             );
@@ -319,7 +319,7 @@ impl Loader {
                 let blocks = index.blocks[numbers].iter().map(|info| {
                     let compressed = bytes.split_to(info.compressed_length as usize);
                     Block::decompress(info, &compressed)
-                        .map_err(|how| storage_for_errors.corruption_error(&index.name, &how))
+                        .map_err(|how| storage_for_errors.damage_error(&index.name, &how))
                 });
                 blocks.collect()
             };

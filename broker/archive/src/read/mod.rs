@@ -216,7 +216,7 @@ impl Reader {
 
 /// Whether an error means that one object is missing or damaged, rather than that the storage is failing.
 #[must_use]
-pub fn is_missing_or_corrupt(error: &io::Error) -> bool {
+pub fn is_missing_or_damaged(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::NotFound | io::ErrorKind::InvalidData

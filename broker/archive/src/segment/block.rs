@@ -28,7 +28,7 @@ pub struct Block {
 impl Block {
     /// Decompresses a block and verifies it against its index entry. The error describes the damage.
     pub(crate) fn decompress(info: &BlockInfo, compressed: &[u8]) -> Result<Self, String> {
-        let corrupt = |how| {
+        let damaged = |how| {
             format!(
                 "the block with the offsets {} to {} of queue {} {how}",
                 info.first_offset,
@@ -37,12 +37,12 @@ impl Block {
             )
         };
         if crc32fast::hash(compressed) != info.checksum {
-            return Err(corrupt("does not match its checksum"));
+            return Err(damaged("does not match its checksum"));
         }
         let records = lz4_flex::block::decompress(compressed, info.length as usize);
-        let records = records.map_err(|_| corrupt("cannot be unpacked"))?;
+        let records = records.map_err(|_| damaged("cannot be unpacked"))?;
         let entries = parse_entries(info, &records)
-            .ok_or_else(|| corrupt("has other records than the index says"))?;
+            .ok_or_else(|| damaged("has other records than the index says"))?;
         Ok(Self {
             records: records.into(),
             entries,

@@ -69,14 +69,14 @@ pub async fn verify(storage: &Storage, topic: &str, segment: &Segment) -> io::Re
     let index = Index::read(storage, &name, segment).await?;
     let mut chunks = ChunkReader::new(storage, &name, segment);
     if chunks.read(0..SIGNATURE_LENGTH).await? != signature() {
-        return Err(storage.corruption_error(&name, "it does not begin as a segment does"));
+        return Err(storage.damage_error(&name, "it does not begin as a segment does"));
     }
     for &block in &index.blocks {
         chunks.read_block(block).await?;
     }
     for page in &index.pages {
         Page::parse(page, chunks.read(page.range()).await?)
-            .map_err(|reason| storage.corruption_error(&name, reason))?;
+            .map_err(|reason| storage.damage_error(&name, reason))?;
     }
     Ok(Description::of(topic, *segment, &index))
 }
@@ -137,11 +137,11 @@ impl ChunkReader {
             .compute(move || Block::decompress(&info, &compressed));
         decompressed
             .await?
-            .map_err(|reason| self.corruption_error(&reason))
+            .map_err(|reason| self.damage_error(&reason))
     }
 
-    pub(super) fn corruption_error(&self, reason: &str) -> io::Error {
-        self.storage.corruption_error(&self.name, reason)
+    pub(super) fn damage_error(&self, reason: &str) -> io::Error {
+        self.storage.damage_error(&self.name, reason)
     }
 
     pub(super) async fn read(&mut self, range: Range<u64>) -> io::Result<Bytes> {

@@ -170,14 +170,14 @@ impl Index {
         let body = &bytes[..bytes.len() - TRAILER_LENGTH];
         if trailer.index_length != segment.index_length || crc32fast::hash(body) != trailer.checksum
         {
-            return Err(storage.corruption_error(name, "its index does not match its checksum"));
+            return Err(storage.damage_error(name, "its index does not match its checksum"));
         }
         match Self::parse(body) {
             Ok(index) if index.name != name => {
-                Err(storage.corruption_error(name, "it has the content of another segment"))
+                Err(storage.damage_error(name, "it has the content of another segment"))
             }
             Ok(index) if index.is_consistent(index_start) => Ok(index),
-            _ => Err(storage.corruption_error(name, "its index contradicts itself")),
+            _ => Err(storage.damage_error(name, "its index contradicts itself")),
         }
     }
 
@@ -243,7 +243,7 @@ impl Trailer {
     }
 
     fn parse(storage: &Storage, name: &str, bytes: &[u8]) -> io::Result<Self> {
-        let missing = || storage.corruption_error(name, "it does not end as a segment does");
+        let missing = || storage.damage_error(name, "it does not end as a segment does");
         let mut bytes = bytes
             .last_chunk::<TRAILER_LENGTH>()
             .ok_or_else(missing)?

@@ -233,7 +233,7 @@ impl Storage {
             ObjectLookup::Whole(stored) => Ok(Some(stored.bytes)),
             ObjectLookup::UnexpectedLength(length) => {
                 let reason = format!("it has {length} bytes, more than {MAX_SMALL_OBJECT_BYTES}");
-                Err(self.corruption_error(name, &reason))
+                Err(self.damage_error(name, &reason))
             }
         }
     }
@@ -258,7 +258,7 @@ impl Storage {
         let length = range.end - range.start;
         match self.backend.read(self.full_name(name)?, range).await {
             Ok(bytes) if bytes.len() as u64 == length => Ok(bytes),
-            Ok(_) => Err(self.corruption_error(name, "it is too short")),
+            Ok(_) => Err(self.damage_error(name, "it is too short")),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Err(io::Error::new(
                 error.kind(),
                 format!(
@@ -420,7 +420,7 @@ impl Storage {
         Ok(full_name)
     }
 
-    pub(crate) fn corruption_error(&self, name: &str, reason: &str) -> io::Error {
+    pub(crate) fn damage_error(&self, name: &str, reason: &str) -> io::Error {
         let text = format!("{self}/{name} is damaged: {reason}. Put the object back from a copy");
         io::Error::new(io::ErrorKind::InvalidData, text)
     }

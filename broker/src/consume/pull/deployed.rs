@@ -152,7 +152,7 @@ impl PullPlan {
             may_block(|| pulls.log.journal.catch_up())?;
             pulls.journal_applied.store(length, Ordering::SeqCst);
         }
-        pulls.log.refuse_while_corrupt()?;
+        pulls.log.refuse_while_damaged()?;
         let verdicts = pulls
             .filters
             .apply(self.consumer_group(), &messages, self.max_count, deadline)

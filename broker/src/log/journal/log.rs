@@ -20,7 +20,7 @@ use crate::base::{Mutex, Refusal, may_block};
 use crate::log::exports::Exports;
 use crate::log::records::{
     append_and_dispatch, internal_message, parse_intact_record, read_bytes, scan,
-    scan_skipping_corruption,
+    scan_skipping_damage,
 };
 use crate::state::Change;
 
@@ -49,7 +49,7 @@ pub(crate) enum ReadLimit {
 /// The content of a record in the journal's queue.
 pub(crate) enum RecordBody {
     Intact(Bytes),
-    Corrupt,
+    Damaged,
     /// Not usable as a journal record: either deleted, or a message that a producer sent to this topic on a broker
     /// without a journal. Each journal record points to its predecessor, so the next one shows whether any is missing.
     Foreign,
@@ -157,9 +157,9 @@ impl StoreLog {
     }
 
     /// The log range to replace with a replica's bytes in order to repair a gap. It may include other damaged records.
-    pub(crate) fn corrupt_range(&self, gap: &Gap) -> Option<Range<i64>> {
-        let corrupt = self.store.log_store().damage().ranges();
-        let mut known = corrupt.iter().map(|range| range.from.get()..range.to.get());
+    pub(crate) fn damaged_range(&self, gap: &Gap) -> Option<Range<i64>> {
+        let damaged = self.store.log_store().damage().ranges();
+        let mut known = damaged.iter().map(|range| range.from.get()..range.to.get());
         // A record begins with its size in four bytes.
         let stated_end = || {
             let size = read_bytes(&self.store, gap.at..gap.at + 4).ok()??;
@@ -176,7 +176,7 @@ impl StoreLog {
     /// and must not be applied.
     pub(super) fn unchecked_body(&self, gap: &Gap) -> Option<Bytes> {
         let part = self
-            .corrupt_range(gap)
+            .damaged_range(gap)
             .filter(|part| part.start == gap.at)?;
         Some(
             MessageView::parse(read_bytes(&self.store, part).ok()??)
@@ -323,7 +323,7 @@ impl JournalLog for StoreLog {
             return Ok(RecordBody::Foreign);
         };
         let Some(record) = parse_intact_record(&self.store, range.start, bytes) else {
-            return Ok(RecordBody::Corrupt);
+            return Ok(RecordBody::Damaged);
         };
         // A producer may have sent an ordinary message to the journal's topic. The field `prepared_transaction_offset`
         // tells the two apart. In a journal record it holds a negative tag, which `Origin::of` decodes. In a producer's
@@ -332,7 +332,7 @@ impl JournalLog for StoreLog {
         Ok(match Origin::of(&record) {
             Some(Origin::Journal) => RecordBody::Intact(record.body_bytes()),
             _ if is_foreign => RecordBody::Foreign,
-            _ => RecordBody::Corrupt,
+            _ => RecordBody::Damaged,
         })
     }
 
@@ -341,7 +341,7 @@ impl JournalLog for StoreLog {
         range: Range<i64>,
         visit: &mut dyn FnMut(Change),
     ) -> Result<(), StoreError> {
-        scan_skipping_corruption(&self.store, range, |record| {
+        scan_skipping_damage(&self.store, range, |record| {
             let origin = Origin::of(record).or_else(|| self.commit_origin(record));
             let progress = origin
                 .and_then(|origin| origin.implied_change(record.topic(), record.queue_offset()));

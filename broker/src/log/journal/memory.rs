@@ -19,7 +19,7 @@ use super::{Journal, JournalLog, Origin, ReadLimit};
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Content {
     Journal(Bytes),
-    Corrupt,
+    Damaged,
     /// A message: `(topic, test id, origin)`. Only the copy of a waiting message has an origin.
     Message(&'static str, u32, Option<Origin>),
 }
@@ -134,7 +134,7 @@ impl JournalLog for MemoryLog {
         Ok(
             match &self.0.borrow().entries[range.start as usize].content {
                 Content::Journal(body) => RecordBody::Intact(body.clone()),
-                Content::Corrupt => RecordBody::Corrupt,
+                Content::Damaged => RecordBody::Damaged,
                 Content::Message(..) => RecordBody::Foreign,
             },
         )

@@ -47,7 +47,7 @@ impl<L: JournalLog> Journal<L> {
             .filter(|lost| lost.start >= loaded.read_to());
         loaded
             .gaps
-            .extend(lost_tail.map(|lost| Gap::of_record(&lost, GapCause::Corrupt)));
+            .extend(lost_tail.map(|lost| Gap::of_record(&lost, GapCause::Damaged)));
         if snapshot_start.is_none() && loaded.gaps.is_empty() {
             state.last_record = loaded.last_record;
             return Ok(());
@@ -139,7 +139,7 @@ impl<L: JournalLog> Journal<L> {
     ) -> Result<Option<Record>, StoreError> {
         let record = match self.log.body(record_range)? {
             RecordBody::Foreign => return Ok(None),
-            RecordBody::Corrupt => Err(GapCause::Corrupt),
+            RecordBody::Damaged => Err(GapCause::Damaged),
             RecordBody::Intact(body) => Record::decode(&body).ok_or(GapCause::LaterRelease),
         };
         let last = state.last_record.replace(record_range.clone());

@@ -123,7 +123,7 @@ impl Journal<StoreLog> {
         let body = self
             .log
             .unchecked_body(gap)
-            .filter(|_| gap.cause == GapCause::Corrupt)?;
+            .filter(|_| gap.cause == GapCause::Damaged)?;
         Record::decode(&body)
     }
 }

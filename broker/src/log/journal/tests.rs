@@ -183,7 +183,7 @@ fn a_start_and_a_slave_have_the_masters_tables_with_and_without_a_new_snapshot()
     let deleted = std::mem::take(&mut log.0.borrow_mut().deleted);
     log.0.borrow_mut().entries[..before]
         .iter_mut()
-        .for_each(|entry| entry.content = Content::Corrupt);
+        .for_each(|entry| entry.content = Content::Damaged);
     assert_eq!(content(&log.open_journal()), content(&master));
     assert_eq!(
         log.deleted_topics(),
@@ -235,15 +235,15 @@ fn nothing_is_applied_after_a_gap_and_nobody_leads_with_it_until_the_next_snapsh
         Content::Journal(body) => Content::Journal([&body[..], &[200]].concat().into()),
         other => unreachable!("{other:?}"),
     };
-    for cause in [GapCause::Corrupt, GapCause::LaterRelease] {
+    for cause in [GapCause::Damaged, GapCause::LaterRelease] {
         let (log, master) = master();
         master.writer().unwrap().write([topic("A")]).unwrap();
         let slave = log.open_journal();
         master.writer().unwrap().write([topic("B")]).unwrap();
         let at = log.end() - 1;
         let record = log.0.borrow().entries[at as usize].content.clone();
-        log.0.borrow_mut().entries[at as usize].content = if cause == GapCause::Corrupt {
-            Content::Corrupt
+        log.0.borrow_mut().entries[at as usize].content = if cause == GapCause::Damaged {
+            Content::Damaged
         } else {
             unknown_kind(&record)
         };

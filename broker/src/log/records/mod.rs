@@ -137,15 +137,15 @@ pub(crate) fn scan(
 
 /// Like [`scan`], but skips only the known damaged ranges. `scan` would skip the rest of a file after a damaged record
 /// header.
-pub(crate) fn scan_skipping_corruption(
+pub(crate) fn scan_skipping_damage(
     store: &Store,
     range: Range<i64>,
     mut visit: impl FnMut(&RecordRef<'_>) -> Result<(), StoreError>,
 ) -> Result<(), StoreError> {
     let mut from = range.start;
-    for corrupt in store.log_store().damage().ranges() {
-        scan(store, from..corrupt.from.get().min(range.end), &mut visit)?;
-        from = from.max(corrupt.to.get());
+    for damaged in store.log_store().damage().ranges() {
+        scan(store, from..damaged.from.get().min(range.end), &mut visit)?;
+        from = from.max(damaged.to.get());
     }
     scan(store, from..range.end, visit)
 }

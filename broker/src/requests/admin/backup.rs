@@ -8,7 +8,7 @@ use std::time::Duration;
 use minimq_common::acl::internal::UserError;
 use minimq_protocol::header::{BeginBackupResponse, LONGEST_LOG_READ, ReadLogRequest};
 use minimq_protocol::internal::standby::{LogRange, RANGE_FIELD, StandbyReport};
-use minimq_protocol::internal::{BACKED_UP_FIELD, CORRUPT_FIELD, UNCONFIRMED_FIELD};
+use minimq_protocol::internal::{BACKED_UP_FIELD, DAMAGED_FIELD, UNCONFIRMED_FIELD};
 use minimq_protocol::refusal::RefusalKind;
 use minimq_protocol::{Command, CompressionType};
 use minimq_store::{LogRead, PhysicalOffset, backup, internal};
@@ -31,7 +31,7 @@ struct CopyRange {
 }
 
 fn range_to_copy(broker: &Broker) -> Result<CopyRange, Refusal> {
-    broker.log.refuse_while_corrupt()?;
+    broker.log.refuse_while_damaged()?;
     // A master writes its first snapshot only when its metadata first changes, which may not have happened yet.
     if !broker.log.journal.has_snapshot() && !broker.config.get().is_slave() {
         broker.log.writer()?.ensure_initial_snapshot()?;
@@ -146,7 +146,7 @@ pub(crate) fn follow(broker: &Arc<Broker>, request: &Command) -> Handled {
 /// Returns a range of the commit log. Two optional request fields change that:
 ///
 /// - `BACKED_UP_FIELD`: the backup has succeeded. The broker stores the time for its metrics, and reads nothing.
-/// - `CORRUPT_FIELD`: the backup has found a damaged record. The broker also scans the range for damage.
+/// - `DAMAGED_FIELD`: the backup has found a damaged record. The broker also scans the range for damage.
 pub(crate) fn read_log(broker: &Arc<Broker>, request: &Command) -> Handled {
     let ReadLogRequest { offset, length } = request.header()?;
     if offset < 0 || !(1..=LONGEST_LOG_READ).contains(&length) {
@@ -165,7 +165,7 @@ pub(crate) fn read_log(broker: &Arc<Broker>, request: &Command) -> Handled {
         .read(PhysicalOffset(offset), length as usize, true)?
     {
         LogRead::Found(bytes) => {
-            if request.ext.get(CORRUPT_FIELD).is_some() {
+            if request.ext.get(DAMAGED_FIELD).is_some() {
                 internal::find_damage(&broker.store, offset..offset + length)?;
             }
             Ok(success(request).with_body(bytes))

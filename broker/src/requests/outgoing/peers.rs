@@ -478,7 +478,7 @@ impl Peers for RemotePeers {
         })
     }
 
-    fn corrupt_ranges(&self, broker: Target<'_>) -> Call<Vec<Range<i64>>> {
+    fn damaged_ranges(&self, broker: Target<'_>) -> Call<Vec<Range<i64>>> {
         self.call(
             broker,
             Command::request(request::GET_DAMAGED_RECORDS),

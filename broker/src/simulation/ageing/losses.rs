@@ -44,7 +44,7 @@ impl Ageing<'_> {
         let saved_object = objects.object(&name);
         // Damage the journal record only on a standalone master: a replica would have an intact copy.
         let is_record_lost = self.broker_set().scenario.topology == Topology::LoneMaster
-            && self.corrupt_journal_record(&segment);
+            && self.damage_journal_record(&segment);
         if is_record_lost && self.rng.u8(..4) == 0 {
             return;
         }
@@ -68,7 +68,7 @@ impl Ageing<'_> {
 
     /// Damages the journal record that lists `segment`, and runs the journal repair. Returns false if no such record is
     /// found in the log.
-    fn corrupt_journal_record(&mut self, segment: &Segment) -> bool {
+    fn damage_journal_record(&mut self, segment: &Segment) -> bool {
         // The audit would take a record that is damaged before it has read it for a gap in the journal's queue.
         let audited_end = self.broker_set().audit.position() as u64;
         let host = &mut self.broker_set().hosts[0];
@@ -78,10 +78,10 @@ impl Ageing<'_> {
         // Flush first: recovery may mistake damage in unflushed data for the end of the log.
         host.flush();
         host.kill();
-        host.corrupt_log(at + 1);
+        host.damage_log(at + 1);
         host.repair_journal();
         host.start();
-        self.broker_set().audit.record_corruption(at as i64);
+        self.broker_set().audit.record_damage(at as i64);
         self.broker_set()
             .log_event(format!("the journal was damaged at {at}, and is repaired"));
         true

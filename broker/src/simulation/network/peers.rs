@@ -239,7 +239,7 @@ impl Peers for SimulatedPeers {
         }))
     }
 
-    fn corrupt_ranges(&self, broker: Target<'_>) -> Call<Vec<Range<i64>>> {
+    fn damaged_ranges(&self, broker: Target<'_>) -> Call<Vec<Range<i64>>> {
         let broker = self.broker_at(broker.address).ok_or_else(no_answer);
         ready_call(broker.map(|broker| {
             let ranges = broker.store.log_store().damage().ranges();

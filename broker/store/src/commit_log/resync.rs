@@ -96,20 +96,20 @@ impl RecordSearch {
         Ok(None)
     }
 
-    /// The offset of the first real record after the damage at `corrupt_at`. The log is known to reach `known_end`,
+    /// The offset of the first real record after the damage at `damaged_at`. The log is known to reach `known_end`,
     /// which is a record boundary. `queued_in` returns the records that the consume queues list in a range.
     ///
     /// A valid checksum does not prove a record real, because a producer can put a whole chain of imitations into a
     /// body. But such a chain ends within that body. So a record is accepted only if a consume queue refers to its
     /// chain, or if the chain reaches an offset that cannot be inside the same body.
-    pub(crate) fn end_of_corruption(
+    pub(crate) fn end_of_damage(
         &mut self,
-        corrupt_at: i64,
+        damaged_at: i64,
         known_end: i64,
         accepts: impl Fn(&RecordRef<'_>) -> bool,
         queued_in: impl Fn(Range<PhysicalOffset>) -> Result<Vec<RecordPlace>, StoreError>,
     ) -> Result<Option<i64>, StoreError> {
-        let mut from = corrupt_at + 1;
+        let mut from = damaged_at + 1;
         while let Some(first) = self.next_record(from..known_end.saturating_add(1), &accepts)? {
             let begins_file = self.files.iter().any(|file| file.base == first.start);
             let beyond_any_body = known_end.min(first.start + LONGEST_RECORD as i64);

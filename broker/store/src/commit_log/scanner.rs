@@ -344,7 +344,7 @@ pub(crate) fn classify(bytes: &[u8], at: i64, file_end: i64, verify: VerifyBody)
 }
 
 /// What is wrong with bytes that should be the record at `at`; `None` if the record is intact.
-pub(crate) fn corruption_reason(bytes: &[u8], at: i64) -> Option<String> {
+pub(crate) fn damage_reason(bytes: &[u8], at: i64) -> Option<String> {
     match classify(bytes, at, at + bytes.len() as i64, VerifyBody::Crc) {
         Step::Record(_) => None,
         Step::EndOfFile | Step::CaughtUp => Some("an end mark".into()),

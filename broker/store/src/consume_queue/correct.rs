@@ -1,4 +1,4 @@
-//! The methods of a consume queue that deal with corrupt or lost entries. An *entry* maps a queue offset to a record in
+//! The methods of a consume queue that deal with damaged or lost entries. An *entry* maps a queue offset to a record in
 //! the commit log. A *filler* is an entry that occupies a queue offset without a message.
 //!
 //! While the store runs, `read::rebuild` repairs wrong entries. It notes the queue's `generation`, computes the correct
@@ -159,7 +159,7 @@ impl ConsumeQueue {
         Ok(first > listed_first && self.entry(first)?.is_some_and(may_follow_retained_message))
     }
 
-    /// Used at the end of recovery, if the queue's last messages may have been lost in a corrupt range of the log. If
+    /// Used at the end of recovery, if the queue's last messages may have been lost in a damaged range of the log. If
     /// new messages reused their offsets, consumers that are already past them would skip those messages. So this adds
     /// filler up to the end that the queue's files had before the restart, or up to `listed_next`, the end in the queue
     /// list, if that is higher.
@@ -170,7 +170,7 @@ impl ConsumeQueue {
             drop(writer);
             self.begin_at(next);
         } else if (1..=MAX_GAP).contains(&(next - self.max_offset())) {
-            // A gap above `MAX_GAP` would indicate corruption, and is not filled.
+            // A gap above `MAX_GAP` would indicate damage, and is not filled.
             self.pad(&mut writer, next, WhenFull::KeepInMemory)?;
             drop(writer);
             // Recovery has erased the entries that showed these offsets to be in use, so flush the filler now. If the

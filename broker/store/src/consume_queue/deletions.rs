@@ -29,7 +29,7 @@ pub(crate) struct Deletions {
     /// Deleted topics for which recovery cannot tell which queue entries predate the deletion, as after a crash during
     /// it. Their queues are removed and rebuilt from the whole log, so a missing queue proves nothing.
     topics_to_rebuild: TopicsToRebuild,
-    /// Whether the queue list was corrupt, so that any topic may have an unlisted deletion.
+    /// Whether the queue list was damaged, so that any topic may have an unlisted deletion.
     is_incomplete: bool,
     /// All records below this log offset were dispatched at some time.
     dispatched_below: i64,

@@ -58,7 +58,7 @@ impl QueueEntry {
     }
 
     /// Whether both entries refer to records, and this entry's record ends after that of `next` starts. Then one of the
-    /// entries is corrupt.
+    /// entries is damaged.
     pub(crate) fn is_out_of_order_with(&self, next: &Self) -> bool {
         next.physical_end().is_some() && self.physical_end() > Some(next.physical_offset)
     }

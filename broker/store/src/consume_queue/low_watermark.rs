@@ -72,7 +72,7 @@ impl ConsumeQueue {
 
     /// Finds the first valid entry in `queue_offsets`, and returns its (queue offset, commit log offset).
     ///
-    /// Skips fillers, which are placeholders for messages that the store does not have. Also skips a corrupt entry that
+    /// Skips fillers, which are placeholders for messages that the store does not have. Also skips a damaged entry that
     /// is out of order with its predecessor: its log offset is too low, so the binary search would wrongly hide the
     /// messages before it.
     fn first_message_in(

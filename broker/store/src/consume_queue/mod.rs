@@ -6,7 +6,7 @@
 //! | [`entry`] | the format of an entry |
 //! | [`queue`] | adds, reads and flushes the entries of one queue |
 //! | `trim` | recovers and truncates a queue, and deletes its expired files |
-//! | `correct` | replaces corrupt entries, and detects lost ones at startup |
+//! | `correct` | replaces damaged entries, and detects lost ones at startup |
 //! | `by_time` | searches a queue by store time |
 //! | `low_watermark` | hides the entries below a log offset |
 //! | `usage` | estimates how many bytes a queue's records take in the log |

@@ -47,7 +47,7 @@ const WRITE_BATCH_ENTRIES: i64 = 64;
 const FILLER_BATCH_ENTRIES: i64 = 4096;
 
 /// The largest gap in queue offsets that is padded with filler entries. A record that would need a larger gap is
-/// considered corrupt.
+/// considered damaged.
 pub(super) const MAX_GAP: i64 = 1 << 24;
 
 /// Result of adding a record to a queue.
@@ -108,7 +108,7 @@ pub(super) struct Writer {
     pub(super) written: i64,
     /// End of the last record with an entry, in the commit log.
     pub(super) physical_end: i64,
-    /// As `physical_end`, but ignoring corrupt records, whose filler entries have no log offset.
+    /// As `physical_end`, but ignoring damaged records, whose filler entries have no log offset.
     message_end: i64,
     /// The end of the entries that are on disk for sure.
     pub(super) synced: QueueEnd,
@@ -213,7 +213,7 @@ impl ConsumeQueue {
     }
 
     /// Adds an entry for a record. If it already exists, nothing changes, so a record may be dispatched twice. A gap
-    /// before the entry is padded with fillers, and a corrupt record gets a filler too. `bit_map` is the filter bitmap
+    /// before the entry is padded with fillers, and a damaged record gets a filler too. `bit_map` is the filter bitmap
     /// for the extension unit; it is empty if it was not computed.
     ///
     /// # Errors

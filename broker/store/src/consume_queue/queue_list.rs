@@ -82,8 +82,8 @@ pub(super) struct QueueList {
     lost: Vec<LostQueue>,
     /// The queues that were read from the file. Kept until recovery ends.
     pub(super) listed: Vec<ListedQueue>,
-    /// How many corrupt queues recovery has found. A wrong checksum of this file counts as one.
-    pub(super) corrupt_count: u64,
+    /// How many damaged queues recovery has found. A wrong checksum of this file counts as one.
+    pub(super) damaged_count: u64,
     /// Shared with the table, which reads it without waiting for a write of the file.
     pub(super) deleted: Arc<RwLock<DeletedTopics>>,
     /// For each topic that a journal record deleted: the offset of its previous deletion, which applies again if the
@@ -96,7 +96,7 @@ pub(super) struct QueueList {
     truncate_at: Option<i64>,
     /// The file still has a deletion that recovery has undone.
     is_file_outdated: bool,
-    /// The file was corrupt, so any topic may have a deletion that only the journal knows.
+    /// The file was damaged, so any topic may have a deletion that only the journal knows.
     pub(super) lacks_deletions: bool,
 }
 
@@ -111,7 +111,7 @@ impl QueueList {
             written: None,
             lost: Vec::new(),
             listed: Vec::new(),
-            corrupt_count: 0,
+            damaged_count: 0,
             deleted: Arc::default(),
             previous_deletions: DeletedTopics::new(),
             deleting: DeletedTopics::new(),
@@ -135,7 +135,7 @@ impl QueueList {
         let (lines, sum) = split_checksum(&text);
         self.load_text(lines, &has_entries);
         if sum == ChecksumStatus::Mismatch {
-            self.corrupt_count += 1;
+            self.damaged_count += 1;
             let path = self.path.display();
             if has_entries(JOURNAL_TOPIC, 0) {
                 tracing::error!(%path, "the list of queues is damaged or was edited: its deleted topics are taken from the journal");
@@ -147,7 +147,7 @@ impl QueueList {
         Ok(true)
     }
 
-    /// Discards the deletions of a corrupt file, where a wrong name or offset would hide messages. The queues of these
+    /// Discards the deletions of a damaged file, where a wrong name or offset would hide messages. The queues of these
     /// topics are rebuilt from the whole log. The journal has all deletions, and applies them again before the broker
     /// serves.
     fn leave_deletions_to_journal(&mut self) {
@@ -331,7 +331,7 @@ impl QueueList {
         queue.is_deleted()
             || self.deleted.read().get(queue.topic()).is_some_and(|below| {
                 // The queue's last record ends at or before the deletion. An end of 0 means that no entry refers to a
-                // record. That is excluded, since the queue may belong to the recreated topic and start with corrupt
+                // record. That is excluded, since the queue may belong to the recreated topic and start with damaged
                 // messages.
                 (1..=*below).contains(&queue.physical_end())
             })

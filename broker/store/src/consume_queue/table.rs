@@ -16,7 +16,7 @@
 //! 3. `rewind` moves the queues back to where the replay of the log begins.
 //! 4. After the replay, a replicated store calls `undo_deletions`, in case the log has lost the record of a deletion.
 //! 5. `truncate` removes the entries beyond the log's end.
-//! 6. `finish_recovery` keeps the offsets of corrupt messages from being reused.
+//! 6. `finish_recovery` keeps the offsets of damaged messages from being reused.
 //!
 //! A topic is deleted in one of two ways. If a journal record announces the deletion, `delete_below` is enough, since a
 //! restart replays that record. Without such a record, only the queue list can tell recovery: the store calls
@@ -314,15 +314,15 @@ impl ConsumeQueues {
                 );
                 let next = queue.discard_files()?.max(listed.extent.end.next);
                 queue_list.add_lost(&listed.topic, listed.queue_id, next);
-                queue_list.corrupt_count += 1;
+                queue_list.damaged_count += 1;
             }
         }
         Ok(())
     }
 
-    /// The last step of recovery. A queue's last messages may have been lost in corrupt ranges of the log (holes),
+    /// The last step of recovery. A queue's last messages may have been lost in damaged ranges of the log (holes),
     /// which end at `holes_end`. If new messages reused their queue offsets, consumers that are already past them would
-    /// skip the new messages. So those offsets are padded with placeholder entries. Returns how many corrupt queues
+    /// skip the new messages. So those offsets are padded with placeholder entries. Returns how many damaged queues
     /// recovery has found.
     pub(crate) fn finish_recovery(&self, holes_end: i64, log_end: i64) -> Result<u64, StoreError> {
         let mut queue_list = self.queue_list.lock();
@@ -348,7 +348,7 @@ impl ConsumeQueues {
             // after another crash these queues would only be rebuilt needlessly.
             let _ = queue_list.write(&*self.segment_io.disk, &self.all());
         }
-        Ok(queue_list.corrupt_count)
+        Ok(queue_list.damaged_count)
     }
 
     /// Called before [`ConsumeQueues::read_catalogue`] if recovery will truncate the log at `at`. Deletions whose

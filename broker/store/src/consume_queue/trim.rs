@@ -150,7 +150,7 @@ impl ConsumeQueue {
     }
 
     /// As [`Self::next_message`], but skips an entry whose physical offset is out of order with that of an adjacent
-    /// entry. One of the two is corrupt, and would mislead a binary search. `end` is the end of the queue; entries from
+    /// entry. One of the two is damaged, and would mislead a binary search. `end` is the end of the queue; entries from
     /// there on are not compared.
     fn next_ordered_message(
         &self,
@@ -350,7 +350,7 @@ impl ConsumeQueue {
     }
 
     /// Appends to `out` the position and size of this queue's records that start in the log range `range`, including
-    /// those that `rewind` has put beyond the queue's end. Recovery uses them to find the next record after a corrupt
+    /// those that `rewind` has put beyond the queue's end. Recovery uses them to find the next record after a damaged
     /// one.
     pub(super) fn record_starts(
         &self,
@@ -394,7 +394,7 @@ impl ConsumeQueue {
         if first.is_none_or(|e| e.is_filler() || e.physical_offset < log_min) {
             self.write_if_room(&mut self.writer.lock())?;
             queue_offset = self.first_at_or_after(log_min, max)?;
-            // Advance past leading fillers. Stop at a corrupt entry, because its message may still be in the log.
+            // Advance past leading fillers. Stop at a damaged entry, because its message may still be in the log.
             self.walk(queue_offset, max, |entry| {
                 queue_offset += i64::from(entry.is_filler());
                 entry.is_filler()

@@ -107,13 +107,13 @@ impl Derived for DerivedData<'_> {
             }
             _ => {}
         }
-        // Read the journal's queue only now that loading has dropped corrupt queues. The last entry of a corrupt queue
+        // Read the journal's queue only now that loading has dropped damaged queues. The last entry of a damaged queue
         // could refer to a record that never existed.
         self.pre_recovery = PreRecoveryState {
             flushed: checkpoint.flushed_offset.unwrap_or(0),
             // A record that is truncated on request must not be reported as lost.
             last_journal_record: self.last_journal_record()?.filter(|_| !self.is_truncating),
-            last_corrupt_record: None,
+            last_damaged_record: None,
         };
         self.index
             .load(was_clean_shutdown, checkpoint.index_timestamp)

@@ -35,7 +35,7 @@ pub struct Indexer {
     log: Arc<CommitLog>,
     pub(crate) index: Arc<Index>,
     dispatcher: Arc<Dispatcher>,
-    corrupt_ranges: Arc<DamageList>,
+    damaged_ranges: Arc<DamageList>,
     delay_levels: Arc<DelayLevels>,
     position: AtomicI64,
     /// Held while the index and `position` change.
@@ -50,7 +50,7 @@ impl Indexer {
         log: Arc<CommitLog>,
         index: Arc<Index>,
         dispatcher: Arc<Dispatcher>,
-        corrupt_ranges: Arc<DamageList>,
+        damaged_ranges: Arc<DamageList>,
         delay_levels: Arc<DelayLevels>,
     ) -> Self {
         let position = AtomicI64::new(index.needed_from().max(log.min_offset().get()).max(0));
@@ -58,7 +58,7 @@ impl Indexer {
             log,
             index,
             dispatcher,
-            corrupt_ranges,
+            damaged_ranges,
             delay_levels,
             position,
             writing: Mutex::default(),
@@ -126,10 +126,10 @@ impl Indexer {
     }
 
     fn new_tailer(&self) -> LogTailer {
-        let (log, corrupt_ranges) = (Arc::clone(&self.log), Arc::clone(&self.corrupt_ranges));
+        let (log, damaged_ranges) = (Arc::clone(&self.log), Arc::clone(&self.damaged_ranges));
         let mut tailer = LogTailer::new(
             log,
-            corrupt_ranges,
+            damaged_ranges,
             Arc::clone(&self.delay_levels),
             self.position().get(),
         );

@@ -8,7 +8,7 @@ use minimq_protocol::message::RecordRef;
 use minimq_protocol::name::JOURNAL_TOPIC;
 
 /// Journal records carry this value in their header field `preparedTransactionOffset`. It identifies them even if their
-/// topic name is corrupt.
+/// topic name is damaged.
 const JOURNAL_MARKER: i64 = -1;
 
 /// The state in which recovery found the log and the journal.
@@ -18,17 +18,17 @@ pub(crate) struct PreRecoveryState {
     pub(crate) flushed: i64,
     /// The commit log range of the last record listed in the journal topic's consume queue.
     pub(crate) last_journal_record: Option<Range<i64>>,
-    /// The commit log range of the last journal record that was written completely but is corrupt.
-    pub(crate) last_corrupt_record: Option<Range<i64>>,
+    /// The commit log range of the last journal record that was written completely but is damaged.
+    pub(crate) last_damaged_record: Option<Range<i64>>,
 }
 
 impl PreRecoveryState {
-    /// Called for each record that recovery finds. Remembers the record if it is a corrupt journal record.
+    /// Called for each record that recovery finds. Remembers the record if it is a damaged journal record.
     pub(crate) fn observe(&mut self, record: &RecordRef<'_>, is_intact: bool) {
         let is_journal_record = record.prepared_transaction_offset() == JOURNAL_MARKER;
         if is_journal_record && (!is_intact || record.topic() != JOURNAL_TOPIC) {
             let start = record.physical_offset();
-            self.last_corrupt_record = Some(start..start + record.size() as i64);
+            self.last_damaged_record = Some(start..start + record.size() as i64);
         }
     }
 }

@@ -3,7 +3,7 @@
 //!
 //! | module | purpose |
 //! |---|---|
-//! | `tailer` | reads records of the log in batches, up to a limit, and skips corrupt ranges |
+//! | `tailer` | reads records of the log in batches, up to a limit, and skips damaged ranges |
 //! | [`dispatcher`] | the thread that fills consume queues and notifies consumers that wait for messages |
 //! | [`indexer`] | the thread that fills the index |
 //! | `checkpointer` | the thread that flushes queues and index, and then writes the checkpoint for recovery |

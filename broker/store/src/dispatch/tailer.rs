@@ -1,8 +1,8 @@
 //! Tails the commit log in batches for *dispatch*: the threads that fill the consume queues and the key index. Records
 //! that were just appended need no parsing, because their metadata is cached (`RecentCursor`).
 //!
-//! Known corrupt ranges are in the `DamageList`, to which newly found corruption is reported. A corrupt record that can
-//! still be identified is passed on as `DispatchRecord::damaged`, so that it keeps its queue offset. Other corrupt
+//! Known damaged ranges are in the `DamageList`, to which newly found damage is reported. A damaged record that can
+//! still be identified is passed on as `DispatchRecord::damaged`, so that it keeps its queue offset. Other damaged
 //! ranges are skipped.
 
 use std::sync::Arc;
@@ -107,7 +107,7 @@ impl LogTailer {
                     continue;
                 }
                 Step::Record(record) => {
-                    // A record in a range that is listed as corrupt is never served, even if it reads as intact now.
+                    // A record in a range that is listed as damaged is never served, even if it reads as intact now.
                     if self.damage.contains(PhysicalOffset(at)) {
                         visit(&DispatchRecord::damaged(&record))?;
                     } else {
@@ -137,7 +137,7 @@ impl LogTailer {
                     at + size as i64
                 }
                 Step::Nothing { reason, size } => {
-                    // No record could be read. That is not corruption if the record extends beyond `limit`: a slave's
+                    // No record could be read. That is not damage if the record extends beyond `limit`: a slave's
                     // log can end in the middle of a record, whose rest will follow.
                     let is_incomplete = size.map_or(limit - at < MIN_RECORD_LEN as i64, |size| {
                         at + size as i64 > limit
@@ -145,7 +145,7 @@ impl LogTailer {
                     if is_incomplete {
                         return Ok(BatchEnd::Until(at));
                     }
-                    match self.end_of_corrupt_range(at) {
+                    match self.end_of_damaged_range(at) {
                         Some(end) => end,
                         None => {
                             self.damage.report(at)?;
@@ -190,15 +190,15 @@ impl LogTailer {
         Ok(Some(recent.end()))
     }
 
-    /// If `at` is in a known corrupt range with no identifiable record, returns the range's end. Such a range is
+    /// If `at` is in a known damaged range with no identifiable record, returns the range's end. Such a range is
     /// skipped without reading it, since a read may fail.
     fn end_of_skipped_range(&self, at: i64) -> Option<i64> {
         let range = self.damage.part_at(PhysicalOffset(at))?.range;
         (range.record.is_none() && self.damage.contains(range.from)).then_some(range.to.get())
     }
 
-    /// The end of the known corrupt range that contains `at`.
-    fn end_of_corrupt_range(&self, at: i64) -> Option<i64> {
+    /// The end of the known damaged range that contains `at`.
+    fn end_of_damaged_range(&self, at: i64) -> Option<i64> {
         let range = self.damage.part_at(PhysicalOffset(at))?.range;
         self.damage.contains(range.from).then_some(range.to.get())
     }

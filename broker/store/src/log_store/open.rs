@@ -51,7 +51,7 @@ struct Recovered {
     scanned: ScanResult,
     files: Vec<Arc<LogFile>>,
     writable_file: Option<WritableFile>,
-    corrupt_ranges: DamageList,
+    damaged_ranges: DamageList,
     epochs: Epochs,
     /// The checkpoint as it was before this startup.
     checkpoint: CheckpointContent,
@@ -150,11 +150,11 @@ fn recover(
     let files = Arc::new(files);
     let ever_dispatched = PhysicalOffset(checkpoint.entered_offset.unwrap_or(0));
     let high_watermark = derived.largest_end().max(ever_dispatched);
-    let corrupt_ranges = DamageList::load(shared_disk, root)?;
+    let damaged_ranges = DamageList::load(shared_disk, root)?;
     if checkpoint.flushed_offset.is_none() {
-        // A checkpoint without this offset was last written by RocketMQ, which may have overwritten the listed corrupt
+        // A checkpoint without this offset was last written by RocketMQ, which may have overwritten the listed damaged
         // ranges with new records. Forget the list.
-        corrupt_ranges.remove(&(0..i64::MAX));
+        damaged_ranges.remove(&(0..i64::MAX));
     }
     // The scan calls this before it rewrites the queue entries of the records from `from` on. A crash during the
     // rewrite could leave an old entry with new filter data in `consumequeue_ext`, or the reverse. Lowering the
@@ -167,15 +167,15 @@ fn recover(
         clean,
         tail: TailRule::for_last_run(last_run, &checkpoint, queues_end, epochs.content().as_ref()),
         delay_levels,
-        known_damage: corrupt_ranges.parts(),
+        known_damage: damaged_ranges.parts(),
         max_end: truncate_at.map_or(i64::MAX, PhysicalOffset::get),
         before_rewind: &before_rewind,
     };
     let mut scanned = scan_log(&scan, &epochs, derived, progress)?;
     scanned.report.extended = extended_files;
 
-    // Persist what is corrupt or lost before truncation erases the evidence.
-    record_findings(disk, &scan, &scanned, &corrupt_ranges, &epochs)?;
+    // Persist what is damaged or lost before truncation erases the evidence.
+    record_findings(disk, &scan, &scanned, &damaged_ranges, &epochs)?;
 
     let end = scanned.report.end.get();
     let (files, writable_file) = truncate_files(disk, &files, end, &mut scanned.report)?;
@@ -188,7 +188,7 @@ fn recover(
         scanned,
         files,
         writable_file,
-        corrupt_ranges,
+        damaged_ranges,
         epochs,
         checkpoint,
         confirmed: checkpoint_file.confirmed,
@@ -258,7 +258,7 @@ fn start(
         scanned,
         files,
         writable_file,
-        corrupt_ranges,
+        damaged_ranges,
         epochs,
         checkpoint: old_checkpoint,
         high_watermark,
@@ -349,7 +349,7 @@ fn start(
         flusher,
         gate,
         checkpoint,
-        damage: Arc::new(corrupt_ranges),
+        damage: Arc::new(damaged_ranges),
         epochs,
         epochs_before_start,
         counters,

@@ -203,13 +203,13 @@ impl Reader {
         offset: i64,
         entry: &QueueEntry,
     ) -> bool {
-        let is_in_corrupt_range = |end: i64| {
+        let is_in_damaged_range = |end: i64| {
             [entry.physical_offset, end - 1]
                 .iter()
                 .all(|at| self.damage.state_at(PhysicalOffset(*at)).is_some())
         };
         entry.is_filler()
-            || entry.physical_end().is_some_and(is_in_corrupt_range)
+            || entry.physical_end().is_some_and(is_in_damaged_range)
             || (entry.is_written() && queue.has_expired(offset, entry, self.log.min_offset().get()))
     }
 

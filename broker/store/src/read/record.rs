@@ -13,7 +13,7 @@ use minimq_protocol::message::{
 use super::Reader;
 use super::blocks::{BLOCK_LEN, Span};
 use super::pool::BUFFER_LEN;
-use crate::commit_log::scanner::corruption_reason;
+use crate::commit_log::scanner::damage_reason;
 use crate::consume_queue::{Blocking, ReadError};
 use crate::damage::list::DamageState;
 use crate::error::StoreError;
@@ -62,7 +62,7 @@ pub(super) fn claimed_len(head: &[u8], at: i64) -> Option<usize> {
 
 /// Recovery only checks the end of the log, but disks can lose data anywhere.
 fn is_intact(bytes: &[u8], at: i64) -> bool {
-    match corruption_reason(bytes, at) {
+    match damage_reason(bytes, at) {
         None => true,
         Some(reason) => {
             tracing::error!(at, reason, "damaged record in the commit log: not served");
@@ -183,7 +183,7 @@ impl Reader {
         // The mapped bytes are damaged, but the file may have been repaired: on some file systems the mapping is a
         // private copy, which does not show the repair.
         let bytes = self.read_file(at, len, blocking)?;
-        Ok(corruption_reason(&bytes, at).is_none().then_some(bytes))
+        Ok(damage_reason(&bytes, at).is_none().then_some(bytes))
     }
 
     /// Called after [`Reader::record_of_entry`] has found no record there. `Ok` means that the caller may skip the

@@ -477,7 +477,7 @@ impl Pass<'_, '_> {
                 ReadOutcome::Suspect(suspect) => {
                     let reason = suspect.range.reason.clone();
                     if self.starts_torn_tail(&suspect)?
-                        || !self.skip_corrupt_record(suspect.clone())?
+                        || !self.skip_damaged_record(suspect.clone())?
                     {
                         self.suspects.push(suspect);
                         return Ok(Some(reason));

@@ -26,10 +26,10 @@ impl DoubtfulEnd {
         let at = report.end.get();
         // The epoch that contains the first byte after the end; 0 if there is none.
         let epoch = epochs.last_epoch(report.end.plus(1));
-        let corruption = log_store.damage();
+        let damage = log_store.damage();
         // Either a crash may have dropped unflushed pages (`!intact`), or the loss of the log's end is already
         // recorded.
-        let is_known_incomplete = !epochs.intact || corruption.lost_end().is_some();
+        let is_known_incomplete = !epochs.intact || damage.lost_end().is_some();
         let may_have_lost_records = match &report.cut {
             // A truncation may be a loss, unless replication requested it.
             Some(_) => epochs.cut.is_none(),

@@ -19,7 +19,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         about: "List the damaged parts of the commit log, which are never delivered",
         example: "damagedRecords -b broker-a",
         confirmation: None,
-        run: &Run::of(list_corrupt_records),
+        run: &Run::of(list_damaged_records),
     },
     CommandSpec {
         name: "mixedSubscriptions",
@@ -66,7 +66,7 @@ pub(crate) fn flatten_answers<A, T, I: IntoIterator<Item = T>>(
     items.collect()
 }
 
-async fn list_corrupt_records(cx: &Context, args: &MastersArgs) -> Outcome {
+async fn list_damaged_records(cx: &Context, args: &MastersArgs) -> Outcome {
     let brokers = args.target.masters_or_all(cx).await?;
     let (answers, failures) = cx
         .fan_out(&brokers, |addr| cx.admin.damaged_records(addr))

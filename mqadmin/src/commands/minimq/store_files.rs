@@ -156,15 +156,15 @@ fn verify(store: &Store) -> Outcome {
         .collect();
     // Some findings are normal after a crash, or in a copy of a running store, and a broker repairs them at startup.
     // `damage` returns the others, the real damage: a capped list, and their total.
-    let (corruption, corruption_total) = report.findings.damage();
-    let corruption: Vec<String> = corruption
+    let (damage, damage_total) = report.findings.damage();
+    let damage: Vec<String> = damage
         .iter()
         .map(ToString::to_string)
         .chain(listed_other_findings())
         .collect();
-    let corruption_total = corruption_total + other_findings.len() as u64;
+    let damage_total = damage_total + other_findings.len() as u64;
     let is_intact = report.is_sound() && other_findings.is_empty();
-    let needs_recovery = !is_intact && corruption_total == 0;
+    let needs_recovery = !is_intact && damage_total == 0;
     let json = json!({
         "sound": is_intact, "needsOnlyRecovery": needs_recovery, "clean": report.clean, "from": report.log_min.get(), "end": end,
         "records": report.log.records, "damaged": report.log.damaged.len(),
@@ -194,10 +194,10 @@ fn verify(store: &Store) -> Outcome {
         let line = "the store is not damaged. It needs only the recovery that a broker does at its next start";
         return Ok(out.coloured_line(Colour::Green, line));
     }
-    for finding in &corruption {
+    for finding in &damage {
         out = out.coloured_line(Colour::Red, finding.clone());
     }
-    let more = corruption_total.saturating_sub(corruption.len() as u64);
+    let more = damage_total.saturating_sub(damage.len() as u64);
     if more > 0 {
         out = out.line(format!("and {more} more"));
     }
@@ -212,7 +212,7 @@ fn verify(store: &Store) -> Outcome {
             "a broker can start with this store: its journal needs none of the damaged parts. They stay until retention deletes their files",
         );
     }
-    Ok(out.with_failure(text::count(corruption_total, "finding")))
+    Ok(out.with_failure(text::count(damage_total, "finding")))
 }
 
 /// Adds a line each on the log, the queues and the index.

@@ -57,7 +57,7 @@ impl TopicFolder {
             return Ok(TopicManifest::default());
         };
         TopicManifest::parse(&bytes).ok_or_else(|| {
-            storage.corruption_error(&name, "purged messages cannot be told from others")
+            storage.damage_error(&name, "purged messages cannot be told from others")
         })
     }
 }

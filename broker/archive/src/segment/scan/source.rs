@@ -79,7 +79,7 @@ impl SegmentCursor {
         let compressed = self.chunks.read(info.range()).await;
         let compressed = compressed.inspect_err(|_| self.has_failed = true)?;
         let block = Block::decompress(info, &compressed)
-            .map_err(|reason| self.chunks.corruption_error(&reason))?;
+            .map_err(|reason| self.chunks.damage_error(&reason))?;
         let mut entries = block.entries_from(0).iter();
         let first = entries.find(|entry| entry.log_offset >= self.log_range.start);
         self.next_queue_offset = first.map_or(info.end_offset, |entry| entry.offset);

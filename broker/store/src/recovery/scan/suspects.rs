@@ -3,7 +3,7 @@
 //!
 //! 1. If the record's header is damaged, `end_despite_damaged_head` tries to find the record's end anyway.
 //! 2. `starts_torn_tail` checks for a torn tail. If there is one, the log ends.
-//! 3. Otherwise the scan looks for the next record: with `skip_corrupt_record` if it knows the damaged record's end,
+//! 3. Otherwise the scan looks for the next record: with `skip_damaged_record` if it knows the damaged record's end,
 //!    and else with `resync`. If there is none, the log ends. If there is one, the skipped range is added to
 //!    `suspects`.
 //! 4. At the next intact record, `confirm_holes` turns all suspects into holes. If none comes, the log ends at the
@@ -21,7 +21,7 @@ use minimq_protocol::properties::{PAIR_SEPARATOR, name};
 
 use super::{Pass, is_stale};
 use crate::append::queue_offsets::QueueOffsets;
-use crate::commit_log::scanner::{LONGEST_RECORD, corruption_reason, read_i32};
+use crate::commit_log::scanner::{LONGEST_RECORD, damage_reason, read_i32};
 use crate::damage::{DamagedRange, SECTOR_SIZE};
 use crate::dispatch_record::DispatchRecord;
 use crate::error::StoreError;
@@ -65,7 +65,7 @@ impl Pass<'_, '_> {
         {
             let mut corrected = self.scanner.peek(at, (end - at) as usize)?.to_vec();
             corrected.splice(..size_of::<i32>(), ((end - at) as i32).to_be_bytes());
-            if corruption_reason(&corrected, at).is_none() {
+            if damage_reason(&corrected, at).is_none() {
                 return Ok(Some(end));
             }
         }
@@ -122,7 +122,7 @@ impl Pass<'_, '_> {
     }
 
     /// Moves the scanner past a damaged record that states its size. Returns false if the log ends at that record.
-    pub(super) fn skip_corrupt_record(&mut self, suspect: Suspect) -> Result<bool, StoreError> {
+    pub(super) fn skip_damaged_record(&mut self, suspect: Suspect) -> Result<bool, StoreError> {
         if let Ok(record) = RecordRef::parse_slice(&suspect.bytes)
             && suspect.is_complete()
         {
@@ -184,7 +184,7 @@ impl Pass<'_, '_> {
         let known_record_starts = |range| self.derived.record_starts(range);
         let Some(next) =
             self.search
-                .end_of_corruption(at, self.durable, is_current, known_record_starts)?
+                .end_of_damage(at, self.durable, is_current, known_record_starts)?
         else {
             return Ok(false);
         };

@@ -145,8 +145,7 @@ impl BackupStorage {
             ObjectLookup::UnexpectedLength(length) => {
                 let nearest = length.clamp(*lengths.start(), *lengths.end());
                 let than = if length > nearest { "more" } else { "fewer" };
-                Err(self
-                    .corruption_error(name, &format!("has {length} bytes, {than} than {nearest}")))
+                Err(self.damage_error(name, &format!("has {length} bytes, {than} than {nearest}")))
             }
         }
     }
@@ -158,9 +157,9 @@ impl BackupStorage {
         checksum: u32,
     ) -> Result<Bytes, Failure> {
         match self.get(name, lengths).await? {
-            None => Err(self.corruption_error(name, "is missing")),
+            None => Err(self.damage_error(name, "is missing")),
             Some(stored) if crc32fast::hash(&stored.bytes) != checksum => {
-                Err(self.corruption_error(name, "does not match its checksum"))
+                Err(self.damage_error(name, "does not match its checksum"))
             }
             Some(stored) => Ok(stored.bytes),
         }
@@ -221,7 +220,7 @@ impl BackupStorage {
         }
     }
 
-    pub(super) fn corruption_error(&self, name: &str, problem: &str) -> Failure {
+    pub(super) fn damage_error(&self, name: &str, problem: &str) -> Failure {
         Failure::Refused(format!(
             "the backup is damaged: {self}/{name} {problem}. Take that file from a copy, or use another backup"
         ))

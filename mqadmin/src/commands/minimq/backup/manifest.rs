@@ -80,7 +80,7 @@ impl Run {
             .get_verified(&name, METADATA_LENGTH_RANGE, self.queue_list_checksum)
             .await?;
         unpack_queue_list(&compressed)
-            .ok_or_else(|| storage.corruption_error(&name, "cannot be unpacked"))
+            .ok_or_else(|| storage.damage_error(&name, "cannot be unpacked"))
     }
 }
 
@@ -169,9 +169,9 @@ impl Manifest {
             )));
         }
         match Self::parse(&text) {
-            None => Err(storage.corruption_error(FILE_NAME, "does not match its checksum")),
+            None => Err(storage.damage_error(FILE_NAME, "does not match its checksum")),
             Some(manifest) if manifest.runs.is_empty() || !manifest.is_valid() => {
-                Err(storage.corruption_error(FILE_NAME, "has offsets or lengths that no log has"))
+                Err(storage.damage_error(FILE_NAME, "has offsets or lengths that no log has"))
             }
             Some(manifest) => Ok(manifest),
         }

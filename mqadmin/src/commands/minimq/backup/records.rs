@@ -16,7 +16,7 @@ pub(super) enum Position {
     AtRecordStart,
     /// The byte may be inside a record that an earlier backup run has checked.
     Unknown,
-    InCorruptRange,
+    InDamagedRange,
 }
 
 /// Checks a range of the commit log, whose bytes must be pushed in order.
@@ -27,7 +27,7 @@ pub(super) struct RecordChecker {
     position: Position,
     /// Bytes that were pushed but not yet checked. They start at the log offset `unchecked.start`.
     buffered: Vec<u8>,
-    corrupt_ranges: Vec<Range<i64>>,
+    damaged_ranges: Vec<Range<i64>>,
 }
 
 impl RecordChecker {
@@ -38,7 +38,7 @@ impl RecordChecker {
             unchecked: range,
             position,
             buffered: Vec::new(),
-            corrupt_ranges: Vec::new(),
+            damaged_ranges: Vec::new(),
         }
     }
 
@@ -46,8 +46,8 @@ impl RecordChecker {
         self.unchecked.start
     }
 
-    pub(super) fn corrupt_ranges(&self) -> &[Range<i64>] {
-        &self.corrupt_ranges
+    pub(super) fn damaged_ranges(&self) -> &[Range<i64>] {
+        &self.damaged_ranges
     }
 
     /// Takes the next bytes, which lie in one file of the log.
@@ -99,11 +99,11 @@ impl RecordChecker {
         let end = offset + len as i64;
         // The skipped bytes extend the current damaged range, or open a new one if a record should have started here.
         // Otherwise they are the tail of an already checked record.
-        match (self.position, self.corrupt_ranges.last_mut()) {
-            (Position::InCorruptRange, Some(last)) => last.end = end,
+        match (self.position, self.damaged_ranges.last_mut()) {
+            (Position::InDamagedRange, Some(last)) => last.end = end,
             _ if may_be_record => {
-                self.corrupt_ranges.push(offset..end);
-                self.position = Position::InCorruptRange;
+                self.damaged_ranges.push(offset..end);
+                self.position = Position::InDamagedRange;
             }
             _ => {}
         }
@@ -115,14 +115,14 @@ fn has_offset_field(bytes: &[u8], offset: i64) -> bool {
     bytes.get(PHYSICAL_OFFSET_AT..OFFSET_FIELD_END) == Some(&offset.to_be_bytes())
 }
 
-pub(super) fn corruption_json(corrupt_ranges: &[Range<i64>]) -> Value {
+pub(super) fn damage_json(damaged_ranges: &[Range<i64>]) -> Value {
     let range_json = |range: &Range<i64>| json!({ "from": range.start, "to": range.end });
-    corrupt_ranges.iter().map(range_json).collect()
+    damaged_ranges.iter().map(range_json).collect()
 }
 
-pub(super) fn corruption_warning(corrupt_ranges: &[Range<i64>]) -> Option<String> {
-    let first = corrupt_ranges.first()?.start;
-    let bytes: i64 = corrupt_ranges
+pub(super) fn damage_warning(damaged_ranges: &[Range<i64>]) -> Option<String> {
+    let first = damaged_ranges.first()?.start;
+    let bytes: i64 = damaged_ranges
         .iter()
         .map(|range| range.end - range.start)
         .sum();
@@ -173,26 +173,26 @@ mod tests {
         log
     }
 
-    fn corrupt_ranges(log: &[u8], from: usize, position: Position, part: usize) -> Vec<Range<i64>> {
+    fn damaged_ranges(log: &[u8], from: usize, position: Position, part: usize) -> Vec<Range<i64>> {
         let mut check = RecordChecker::new(FILE as i64, from as i64..log.len() as i64, position);
         for bytes in log[from..FILE].chunks(part).chain(log[FILE..].chunks(part)) {
             check.push(bytes);
         }
         assert_eq!(check.checked_end(), log.len() as i64);
-        check.corrupt_ranges
+        check.damaged_ranges
     }
 
     #[test]
     fn exactly_the_damaged_records_are_found_wherever_parts_end() {
         let expected = [RECORD, FILE].map(|offset| offset as i64..(offset + RECORD) as i64);
         for part in [1, 7, 40, RECORD, 200, FILE] {
-            assert_eq!(corrupt_ranges(&log(), 0, Position::AtRecordStart, part), []);
+            assert_eq!(damaged_ranges(&log(), 0, Position::AtRecordStart, part), []);
             for byte in 0..RECORD {
                 let mut log = log();
                 log[RECORD + byte] ^= 0x80;
                 log[FILE + byte] ^= 0x80;
                 assert_eq!(
-                    corrupt_ranges(&log, 0, Position::AtRecordStart, part),
+                    damaged_ranges(&log, 0, Position::AtRecordStart, part),
                     expected
                 );
             }
@@ -202,7 +202,7 @@ mod tests {
     #[test]
     fn a_check_can_begin_inside_of_a_record() {
         for from in 0..FILE {
-            assert_eq!(corrupt_ranges(&log(), from, Position::Unknown, 50), []);
+            assert_eq!(damaged_ranges(&log(), from, Position::Unknown, 50), []);
         }
     }
 }

@@ -17,7 +17,7 @@ use serde_json::json;
 use super::files::BackupStorage;
 use super::folder::find_unexpected_entry;
 use super::manifest::{self, Manifest, Part, Run};
-use super::records::{Position, RecordChecker, corruption_json, corruption_warning};
+use super::records::{Position, RecordChecker, damage_json, damage_warning};
 use super::users::{self, STORE_FOLDER, Users};
 use super::{MAX_CONCURRENT_PARTS, RestoreArgs, progress_bar, read_passphrase};
 use crate::connection::context::Context;
@@ -138,10 +138,10 @@ pub(super) async fn restore(cx: &Context, args: &RestoreArgs) -> Outcome {
         until.map_or(last.time, |until| until.min(last.time)),
         &manifest.broker,
     );
-    let corrupt_ranges = checker.corrupt_ranges();
-    let corrupt_ranges =
-        &corrupt_ranges[..corrupt_ranges.partition_point(|range| range.start < end)];
-    let json = json!({ "broker": broker, "time": time, "from": base.log_start, "end": end, "users": users.is_some(), "damaged": corruption_json(corrupt_ranges) });
+    let damaged_ranges = checker.damaged_ranges();
+    let damaged_ranges =
+        &damaged_ranges[..damaged_ranges.partition_point(|range| range.start < end)];
+    let json = json!({ "broker": broker, "time": time, "from": base.log_start, "end": end, "users": users.is_some(), "damaged": damage_json(damaged_ranges) });
     let about_users = describe_users(&storage, &manifest, users.as_ref()).await;
     let stale_users_warning = users.filter(|users| users.time < time).map(|users| {
         format!(
@@ -161,7 +161,7 @@ pub(super) async fn restore(cx: &Context, args: &RestoreArgs) -> Outcome {
         ))
         .lines(how_to_start(&root, broker))
         .line(about_users)
-        .with_warnings(corruption_warning(corrupt_ranges))
+        .with_warnings(damage_warning(damaged_ranges))
         .with_warnings(stale_users_warning))
 }
 

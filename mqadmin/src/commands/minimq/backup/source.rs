@@ -6,7 +6,7 @@ use bytes::Bytes;
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{LONGEST_LOG_READ, ReadLogRequest};
-use minimq_protocol::internal::CORRUPT_FIELD;
+use minimq_protocol::internal::DAMAGED_FIELD;
 
 use crate::connection::context::Context;
 use crate::connection::target::broker_of_only_set;
@@ -71,9 +71,9 @@ impl<'a> Source<'a> {
     /// broker has given up on are accepted.
     pub(super) async fn fail_if_repairable(
         &self,
-        corrupt_ranges: &[Range<i64>],
+        damaged_ranges: &[Range<i64>],
     ) -> Result<(), Failure> {
-        if corrupt_ranges.is_empty() {
+        if damaged_ranges.is_empty() {
             return Ok(());
         }
         let unrepairable = self.cx.admin.damaged_records(&self.addr).await?.records;
@@ -82,17 +82,17 @@ impl<'a> Source<'a> {
                 .iter()
                 .any(|range| (range.from..range.to).contains(at))
         };
-        let Some(offset) = corrupt_ranges
+        let Some(offset) = damaged_ranges
             .iter()
             .map(|range| range.start)
             .find(may_be_repairable)
         else {
             return Ok(());
         };
-        // `CORRUPT_FIELD` turns this one-byte read into a report of the damage.
+        // `DAMAGED_FIELD` turns this one-byte read into a report of the damage.
         let request =
             Command::request_with(request::READ_LOG, &ReadLogRequest { offset, length: 1 });
-        self.ask(request.with_ext(CORRUPT_FIELD, "true")).await?;
+        self.ask(request.with_ext(DAMAGED_FIELD, "true")).await?;
         Err(Failure::Refused(format!(
             "the log of {} is damaged at offset {offset}, so this run does not count. The broker was asked to repair the record, or \
              else to give it up: run the command again in a few seconds, or back up another member of the set",

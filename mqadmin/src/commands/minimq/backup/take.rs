@@ -20,7 +20,7 @@ use serde_json::json;
 
 use super::files::BackupStorage;
 use super::manifest::{self, Manifest, Part, Run};
-use super::records::{Position, RecordChecker, corruption_json, corruption_warning};
+use super::records::{Position, RecordChecker, damage_json, damage_warning};
 use super::source::{Source, end_of_first_part};
 use super::users::Users;
 use super::{BackupArgs, MAX_CONCURRENT_PARTS, progress_bar, read_passphrase};
@@ -123,7 +123,7 @@ impl Copier<'_> {
         let mut progress = Progress {
             list: self.empty_manifest(),
             is_saved: saved_progress.is_some(),
-            corrupt_ranges: Vec::new(),
+            damaged_ranges: Vec::new(),
         };
         if let Some(saved_progress) = saved_progress {
             progress
@@ -205,7 +205,7 @@ impl Copier<'_> {
             } else {
                 return Err(self
                     .storage
-                    .corruption_error(&name, "differs from the broker's log"));
+                    .damage_error(&name, "differs from the broker's log"));
             }
         }
         Ok(Copied {
@@ -268,10 +268,10 @@ impl Copier<'_> {
         {
             bar.inc(bytes.len() as u64);
             copied += new_bytes;
-            let corrupt_before = checker.corrupt_ranges().len();
+            let damaged_before = checker.damaged_ranges().len();
             checker.push(&bytes);
             self.source
-                .fail_if_repairable(&checker.corrupt_ranges()[corrupt_before..])
+                .fail_if_repairable(&checker.damaged_ranges()[damaged_before..])
                 .await?;
             unchecked.extend(parts);
             let parts =
@@ -285,8 +285,8 @@ impl Copier<'_> {
             }
         }
         progress
-            .corrupt_ranges
-            .extend_from_slice(checker.corrupt_ranges());
+            .damaged_ranges
+            .extend_from_slice(checker.damaged_ranges());
         Ok(copied)
     }
 
@@ -295,9 +295,7 @@ impl Copier<'_> {
     fn check_files(&self, manifest: &Manifest, listing: &Listing) -> Result<(), Failure> {
         let parts = manifest.parts_in(self.log_range());
         match parts.iter().find(|part| !has_complete_file(listing, part)) {
-            Some(lost) => Err(self
-                .storage
-                .corruption_error(&lost.name(), "is missing or cut")),
+            Some(lost) => Err(self.storage.damage_error(&lost.name(), "is missing or cut")),
             None => Ok(()),
         }
     }
@@ -355,7 +353,7 @@ struct Progress {
     /// Whether the storage has a progress file.
     is_saved: bool,
     /// Damaged ranges of the log that this run has copied as they are.
-    corrupt_ranges: Vec<Range<i64>>,
+    damaged_ranges: Vec<Range<i64>>,
 }
 
 pub(super) async fn backup(cx: &Context, args: &BackupArgs) -> Outcome {
@@ -450,7 +448,7 @@ pub(super) async fn backup(cx: &Context, args: &BackupArgs) -> Outcome {
         copied,
         missed_bytes,
         users.is_some(),
-        &progress.corrupt_ranges,
+        &progress.damaged_ranges,
     );
     Ok(report
         .with_warnings(
@@ -465,12 +463,12 @@ fn run_report(
     copied: i64,
     missed_bytes: i64,
     has_users: bool,
-    corrupt_ranges: &[Range<i64>],
+    damaged_ranges: &[Range<i64>],
 ) -> Report {
     let (log_info, storage) = (&copier.log_info, copier.storage);
     let (broker, size) = (log_info.broker_name, text::size(copied as u64));
-    let json = json!({ "broker": broker, "time": log_info.time, "from": log_info.first, "end": log_info.end, "copied": copied, "missed": missed_bytes, "users": has_users, "damaged": corruption_json(corrupt_ranges) });
-    let report = Report::new(json).with_warnings(corruption_warning(corrupt_ranges));
+    let json = json!({ "broker": broker, "time": log_info.time, "from": log_info.first, "end": log_info.end, "copied": copied, "missed": missed_bytes, "users": has_users, "damaged": damage_json(damaged_ranges) });
+    let report = Report::new(json).with_warnings(damage_warning(damaged_ranges));
     let report = report.line(if cx.dry_run {
         format!("{size} of {broker} would be copied to {storage}")
     } else {

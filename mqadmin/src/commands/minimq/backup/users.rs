@@ -89,7 +89,7 @@ impl Users {
             Bytes::from(passphrase.encrypt(&associated_data(broker, self.time), &self.json)?);
         storage.put(&name, encrypted.clone()).await?;
         if !storage.has_content(&name, &encrypted).await? {
-            return Err(storage.corruption_error(&name, "differs from what was written"));
+            return Err(storage.damage_error(&name, "differs from what was written"));
         }
         Ok(())
     }
@@ -107,7 +107,7 @@ impl Users {
         };
         let name = file_name(time);
         let stored = storage.get(&name, METADATA_LENGTH_RANGE).await?;
-        let stored = stored.ok_or_else(|| storage.corruption_error(&name, "is missing"))?;
+        let stored = stored.ok_or_else(|| storage.damage_error(&name, "is missing"))?;
         match passphrase.decrypt(&associated_data(&manifest.broker, time), &stored.bytes) {
             Some(json) => Ok(Self {
                 time,

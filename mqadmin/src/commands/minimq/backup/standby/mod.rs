@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use self::round::{Follower, RoundFailure, parts};
 use self::state::{Complete, StandbyFolder, State};
 use super::progress_bar;
-use super::records::{Position, RecordChecker, corruption_warning};
+use super::records::{Position, RecordChecker, damage_warning};
 use super::restore::{how_to_start, remove_unfinished, require_empty, store_failure};
 use super::users::Users;
 use crate::connection::context::Context;
@@ -256,7 +256,7 @@ fn copy_to_store(
     store
         .finish(state.end, &queue_list)
         .map_err(store_failure)?;
-    Ok(corruption_warning(checker.corrupt_ranges()))
+    Ok(damage_warning(checker.damaged_ranges()))
 }
 
 pub(crate) async fn promote(cx: &Context, args: &PromoteArgs) -> Outcome {

@@ -15,7 +15,7 @@ use minimq_store::internal::{read_unfinished_log, sync_restore};
 use super::super::MAX_CONCURRENT_PARTS;
 use super::super::folder::Lock;
 use super::super::manifest::is_valid_log_range;
-use super::super::records::{Position, RecordChecker, corruption_warning};
+use super::super::records::{Position, RecordChecker, damage_warning};
 use super::super::restore::store_failure;
 use super::super::source::{Source, end_of_first_part};
 use super::super::users::Users;
@@ -220,10 +220,10 @@ impl<'f> Follower<'f> {
             .buffered(MAX_CONCURRENT_PARTS);
         let mut last_progress = Instant::now();
         while let Some((offset, bytes)) = reads.try_next().await? {
-            let known_damage = checker.corrupt_ranges().len();
+            let known_damage = checker.damaged_ranges().len();
             checker.push(&bytes);
             source
-                .fail_if_repairable(&checker.corrupt_ranges()[known_damage..])
+                .fail_if_repairable(&checker.damaged_ranges()[known_damage..])
                 .await?;
             open.log.write(offset, &bytes).map_err(store_failure)?;
             // A file ends with padding, by which `find_mismatch` could not tell two logs apart.
@@ -235,7 +235,7 @@ impl<'f> Follower<'f> {
                 last_progress = Instant::now();
             }
         }
-        if let Some(damage) = corruption_warning(checker.corrupt_ranges()) {
+        if let Some(damage) = damage_warning(checker.damaged_ranges()) {
             warn(&format!("warning: {damage}"));
         }
         Ok(())

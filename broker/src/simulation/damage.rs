@@ -21,14 +21,14 @@ use crate::services::Broker;
 const BLOCK_SIZE: usize = 512;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum CorruptionKind {
+pub(super) enum DamageKind {
     FlipBit,
     ZeroBlock,
     Truncate,
     Delete,
 }
 
-impl CorruptionKind {
+impl DamageKind {
     pub(super) const ALL: [Self; 4] =
         [Self::FlipBit, Self::ZeroBlock, Self::Truncate, Self::Delete];
 
@@ -58,16 +58,16 @@ impl CorruptionKind {
 }
 
 /// The files in which a store lists the damaged ranges of its commit log.
-pub(super) const CORRUPTION_LIST_FILES: [&str; 2] = ["damaged", "unrepaired"];
+pub(super) const DAMAGE_LIST_FILES: [&str; 2] = ["damaged", "unrepaired"];
 
-/// Opens a store. If that fails on one of the `CORRUPTION_LIST_FILES`, removes them and retries, as the error message
+/// Opens a store. If that fails on one of the `DAMAGE_LIST_FILES`, removes them and retries, as the error message
 /// advises.
 pub(super) fn open_as_advised(
     disk: &SimulatedDisk,
     config: &StoreConfig,
 ) -> Result<Store, StoreError> {
     let open = || Store::open_on(config, Arc::new(disk.clone()), StoreClock::System, |_| {});
-    let lists = CORRUPTION_LIST_FILES.map(|name| config.store_path_root_dir.join(name));
+    let lists = DAMAGE_LIST_FILES.map(|name| config.store_path_root_dir.join(name));
     match open() {
         Err(StoreError::Io { path, .. }) if lists.contains(&path) => {
             for list in lists.iter().filter(|list| disk.exists(list)) {
@@ -124,7 +124,7 @@ impl RecordAtRisk {
         let store = &broker.store;
         // Wait while the broker knows of unrepaired damage, holds back messages that are not durable yet, or has not
         // added this record to its consume queue.
-        if broker.log.refuse_while_corrupt().is_err()
+        if broker.log.refuse_while_damaged().is_err()
             || store.hides_messages()
             || store.dispatcher().position().get() <= self.log_offset
         {
