@@ -1,8 +1,10 @@
 //! An order service that loses no order and charges none twice: a transaction, retries and an uploaded filter.
 //!
-//! `cargo run --example order_service` places and ships ten orders, with the cluster at `NAMESRV_ADDR` or 127.0.0.1:9876.
+//! `cargo run --example order_service` places and ships ten orders, with the cluster at `NAMESRV_ADDR` or
+//! 127.0.0.1:9876.
 //!
-//! Nodes need `--allow-filter-uploads` and the user below. Set `SHOP_PASSWORD`, and run the example beside `cluster.ca.pem`.
+//! Nodes need `--allow-filter-uploads` and the user below. Set `SHOP_PASSWORD`, and run the example beside
+//! `cluster.ca.pem`.
 //!
 //! ```text
 //! mqadmin user create shop -p PASSWORD

@@ -93,8 +93,9 @@ impl ClusterBuilder {
         self
     }
 
-    /// Gives the cluster a catalog, as `mqadmin cluster init` does: topics, groups, users, quotas and filters are then defined once
-    /// for all brokers. A [data folder](Self::data) keeps its catalog, even if a later start does not ask for one.
+    /// Gives the cluster a catalog, as `mqadmin cluster init` does: topics, groups, users, quotas and filters are then
+    /// defined once for all brokers. A [data folder](Self::data) keeps its catalog, even if a later start does not ask
+    /// for one.
     ///
     /// With access control the brokers need an account of their own, and the name servers check access too.
     #[must_use]
@@ -308,15 +309,15 @@ impl Cluster {
         &self.addresses.filter_servers
     }
 
-    /// `host:port` of the proxy, the endpoint for the gRPC SDKs of RocketMQ 5.x. It takes a free port if its own is in use. `None`
-    /// without the feature `proxy`, or if the proxy did not start; the log then says why.
+    /// `host:port` of the proxy, the endpoint for the gRPC SDKs of RocketMQ 5.x. It takes a free port if its own is in
+    /// use. `None` without the feature `proxy`, or if the proxy did not start; the log then says why.
     #[must_use]
     pub fn proxy(&self) -> Option<&str> {
         self.addresses.proxy.as_deref()
     }
 
-    /// `host:port` of the metrics of the name server, each broker, each slave and each filter server, in this order; empty unless the
-    /// broker key `metricsExporterType` is `PROM`.
+    /// `host:port` of the metrics of the name server, each broker, each slave and each filter server, in this order;
+    /// empty unless the broker key `metricsExporterType` is `PROM`.
     #[must_use]
     pub fn metrics(&self) -> &[String] {
         &self.addresses.metrics

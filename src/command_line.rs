@@ -37,7 +37,8 @@ const MAX_BROKERS: i64 = 20;
     version,
     about = "A whole mini-MQ cluster in one process: name server and brokers, on loopback.",
     args_conflicts_with_subcommands = true,
-    after_help = "Examples:\n  minimq --port 20000\n  minimq --memory --port 0\n  minimq node --peers mq1,mq2,mq3 --key cluster.key"
+    after_help = "Examples:\n  minimq --port 20000\n  minimq --memory --port 0\n  minimq node --peers mq1,mq2,mq3 \
+                  --key cluster.key"
 )]
 struct Options {
     #[command(subcommand)]
@@ -56,7 +57,8 @@ struct Options {
     /// Address to listen on. There is no access control: anyone who can connect to this address can use the cluster.
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1")]
     host: IpAddr,
-    /// Port of the name server. The brokers use those 10, 20, … above it. 0: free ports. Default: 9876, and 10911, 10921, … for brokers.
+    /// Port of the name server. The brokers use those 10, 20, … above it. 0: free ports. Default: 9876, and 10911,
+    /// 10921, … for brokers.
     #[arg(long, value_name = "PORT", alias = "port-base", value_parser = clap::value_parser!(u16).range(..=MAX_PORT))]
     port: Option<u16>,
     /// Properties file with broker keys.
@@ -77,22 +79,23 @@ struct Options {
     /// Number of copies of each message. With 2, each broker has a slave.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=MAX_BROKERS))]
     replicas: u8,
-    /// Number of name servers. With 3, they elect the masters of brokers that have replicas, and replace a master that is lost.
-    /// A data folder with a catalog then needs as many at each later start.
+    /// Number of name servers. With 3, they elect the masters of brokers that have replicas, and replace a master that
+    /// is lost. A data folder with a catalog then needs as many at each later start.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=3))]
     name_servers: u8,
-    /// Give an existing data folder a catalog, as a new one has: topics, groups, users, quotas and filters are then defined once for all
-    /// brokers. The folder keeps its catalog at later starts, and no longer works with 0.1.3.
+    /// Give an existing data folder a catalog, as a new one has: topics, groups, users, quotas and filters are then
+    /// defined once for all brokers. The folder keeps its catalog at later starts, and no longer works with 0.1.3.
     #[arg(long)]
     catalog: bool,
     /// Give a new data folder no catalog: each broker keeps its own settings, as in RocketMQ.
     #[arg(long, conflicts_with = "catalog")]
     no_catalog: bool,
-    /// Do not start the console, which shows the cluster in a browser. Its port is 9877 (with --port: PORT + 1), or a free one if
-    /// that is in use.
+    /// Do not start the console, which shows the cluster in a browser. Its port is 9877 (with --port: PORT + 1), or a
+    /// free one if that is in use.
     #[arg(long)]
     no_console: bool,
-    /// Address on which the console listens. Without access control, anyone who can connect to it can change the cluster.
+    /// Address on which the console listens. Without access control, anyone who can connect to it can change the
+    /// cluster.
     #[arg(
         long,
         value_name = "ADDRESS",
@@ -100,8 +103,8 @@ struct Options {
         conflicts_with = "no_console"
     )]
     console_host: IpAddr,
-    /// Do not start the proxy, which serves the gRPC SDKs of RocketMQ 5.x. Its port is 8081 (with --port: PORT + 4), or a free one if
-    /// that is in use.
+    /// Do not start the proxy, which serves the gRPC SDKs of RocketMQ 5.x. Its port is 8081 (with --port: PORT + 4), or
+    /// a free one if that is in use.
     #[arg(long)]
     no_proxy: bool,
     /// The address at which RocketMQ's classic clients reach the proxy's port, such as a balancer or a mapped port.
@@ -113,10 +116,11 @@ struct Options {
 enum Action {
     /// Run this machine's share of a cluster for production: with failover, users and TLS.
     Node(Box<NodeCommand>),
-    /// Demonstrate each feature on a cluster of its own, with free ports and a temporary folder. The exit status is 0 if all steps
-    /// succeed.
+    /// Demonstrate each feature on a cluster of its own, with free ports and a temporary folder. The exit status is 0
+    /// if all steps succeed.
     Demo {
-        /// `failover`: kill a master while an application sends, and count what is lost. Without it: all other features.
+        /// `failover`: kill a master while an application sends, and count what is lost. Without it: all other
+        /// features.
         #[arg(value_enum)]
         what: Option<Demo>,
     },
@@ -126,8 +130,8 @@ enum Action {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         words: Vec<OsString>,
     },
-    /// Ask the servers of this machine whether they are ready. The exit status is 0 if at least one runs, and all that run are
-    /// ready. They need `metricsExporterType=PROM`.
+    /// Ask the servers of this machine whether they are ready. The exit status is 0 if at least one runs, and all that
+    /// run are ready. They need `metricsExporterType=PROM`.
     Probe {
         /// Their ports for metrics.
         #[arg(default_values_t = [5557, 5558, 5559, 5560])]
@@ -336,7 +340,8 @@ fn start(options: &Options) -> Result<(), String> {
         }
         if !options.host.is_loopback() {
             if !security.has_access_control {
-                eprintln!("warning: there are no users, so whoever reaches one of the ports below at {} can use and administer the cluster", options.host);
+                eprintln!("warning: there are no users, so whoever reaches one of the ports below at {} can use and \
+                           administer the cluster", options.host);
             }
             if options.host.is_unspecified() {
                 explain_addresses(&cluster, access_address(&config.get()));
@@ -367,8 +372,8 @@ fn explain_addresses(cluster: &Cluster, advertised: Option<String>) {
                 "Port {port} serves all clients. RocketMQ's classic clients that ask there will connect to {address}"
             ),
             None => eprintln!(
-                "Port {port} serves mqadmin, the Rust client, the gRPC SDKs and HTTP. For RocketMQ's classic clients, name the \
-                 address at which they reach it: --advertise HOST:PORT, or the variable {}",
+                "Port {port} serves mqadmin, the Rust client, the gRPC SDKs and HTTP. For RocketMQ's classic clients, \
+                 name the address at which they reach it: --advertise HOST:PORT, or the variable {}",
                 environment_name(ACCESS_ADDRESS)
             ),
         }
@@ -404,11 +409,12 @@ fn ready_message(cluster: &Cluster, console: Option<&Console>, started: Instant)
         ""
     };
     format!(
-        "mini-MQ is ready after {} ms\n  name server  {name_servers}\n  brokers      {}{slaves}\n  filters      {}{proxy}{metrics}{console}\n  data         {}\n\
-         Try in another terminal:\n  {tool} topic create Hello -n {name_server}\n  \
-         {tool} topic produce Hello world -n {name_server}\n  {tool} topic consume Hello -n {name_server}\n\
-         In your own program, tracing_subscriber::fmt().init() shows the client's log, for example why a handler failed.\n\
-         {build}Stop it with Ctrl-C.",
+        "mini-MQ is ready after {} ms\n  name server  {name_servers}\n  brokers      {}{slaves}\n  filters      \
+         {}{proxy}{metrics}{console}\n  data         {}\n\
+         Try in another terminal:\n  {tool} topic create Hello -n {name_server}\n  {tool} topic produce Hello world -n \
+         {name_server}\n  {tool} topic consume Hello -n {name_server}\n\
+         In your own program, tracing_subscriber::fmt().init() shows the client's log, for example why a handler \
+         failed.\n{build}Stop it with Ctrl-C.",
         started.elapsed().as_millis(),
         brokers.join(", "),
         match cluster.filter_servers() {

@@ -16,7 +16,8 @@ pub(crate) fn start_console(
     }
     if !has_access_control && !bind.ip().is_loopback() {
         eprintln!(
-            "warning: the console listens on {} without access control: anyone who can connect to it can change the cluster",
+            "warning: the console listens on {} without access control: anyone who can connect to it can change the \
+             cluster",
             bind.ip()
         );
     }

@@ -42,6 +42,7 @@ pub enum ClusterError {
 #[cfg(not(feature = "filters"))]
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "minimq was built without its feature `filters`: add the feature to the dependency, or set the number of filter servers to 0"
+    "minimq was built without its feature `filters`: add the feature to the dependency, or set the number of filter \
+     servers to 0"
 )]
 pub struct FilterServerError;

@@ -74,8 +74,8 @@ impl Security {
 
     pub(crate) fn warning(&self) -> Option<&'static str> {
         (self.has_access_control && self.name_server_settings.is_empty()).then_some(
-            "access control does not cover the name servers, so anyone who reaches them can change routes. To close them, set \
-             aclEnable=true, and name an admin account of aclFile in accessKey and secretKey",
+            "access control does not cover the name servers, so anyone who reaches them can change routes. To close \
+             them, set aclEnable=true, and name an admin account of aclFile in accessKey and secretKey",
         )
     }
 }

@@ -1,5 +1,5 @@
-//! Kills the broker process at random moments. After the restart, every message that it acknowledged with SYNC_FLUSH has its old offset,
-//! and none is stored twice.
+//! Kills the broker process at random moments. After the restart, every message that it acknowledged with SYNC_FLUSH
+//! has its old offset, and none is stored twice.
 
 use std::sync::mpsc;
 use std::time::{Duration, Instant};

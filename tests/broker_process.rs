@@ -101,8 +101,8 @@ impl Wire {
 /// Bodies by queue and offset.
 pub(crate) type Messages = BTreeMap<(i32, i64), String>;
 
-/// Sends messages until the broker ends. Returns the acknowledged ones. An answer with a code in `less` means that the message is stored,
-/// but may be lost. Reports to `answers` for each answer whether it acknowledges its message.
+/// Sends messages until the broker ends. Returns the acknowledged ones. An answer with a code in `less` means that the
+/// message is stored, but may be lost. Reports to `answers` for each answer whether it acknowledges its message.
 pub(crate) fn produce(
     address: &str,
     name: &str,

@@ -14,7 +14,8 @@ async fn listens(address: &str) -> bool {
     TcpStream::connect(address).await.is_ok()
 }
 
-/// Sends with a new client, which knows only what the name servers tell it now. Returns the broker that stored the message.
+/// Sends with a new client, which knows only what the name servers tell it now. Returns the broker that stored the
+/// message.
 async fn send(cluster: &Cluster, body: &str) -> minimq_client::Result<String> {
     let client = Client::connect(cluster.name_server()).await?;
     let producer = client.producer("sellers").build().await?;

@@ -1,4 +1,5 @@
-//! A broker that is alone refuses to start with a damaged journal, and `mqbroker --repair-journal` keeps what can be kept.
+//! A broker that is alone refuses to start with a damaged journal, and `mqbroker --repair-journal` keeps what can be
+//! kept.
 
 use std::ops::Range;
 use std::path::Path;
@@ -49,7 +50,8 @@ fn store() -> tempfile::TempDir {
     store
 }
 
-/// Lets `change` alter the first journal record that has this text, given the place of its body. Returns the record's offset.
+/// Lets `change` alter the first journal record that has this text, given the place of its body. Returns the record's
+/// offset.
 fn change_record(store: &Path, text: &str, change: impl FnOnce(&mut [u8], Range<usize>)) -> usize {
     change_record_from(store, 0, text, change)
 }

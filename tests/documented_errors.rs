@@ -1,5 +1,5 @@
-//! Mistakes of new users: docs/reference/errors.md lists them with their error messages. This test makes each mistake, and compares the message
-//! with the page.
+//! Mistakes of new users: docs/reference/errors.md lists them with their error messages. This test makes each mistake,
+//! and compares the message with the page.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};

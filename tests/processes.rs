@@ -1,5 +1,5 @@
-//! A cluster of processes. Its name servers are called `n0` to `n2`. The brokers of the set `broker-a` are `a`, `a1` and `a2`, and the
-//! filter server of `a` is `a-filter`.
+//! A cluster of processes. Its name servers are called `n0` to `n2`. The brokers of the set `broker-a` are `a`, `a1`
+//! and `a2`, and the filter server of `a` is `a-filter`.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -77,7 +77,8 @@ impl Setup {
         ])
     }
 
-    /// Brokers check users, and name servers the accounts of `plain_acl.yml`. Commands and requests are those of [`OPERATOR`].
+    /// Brokers check users, and name servers the accounts of `plain_acl.yml`. Commands and requests are those of
+    /// [`OPERATOR`].
     pub(crate) fn users(self) -> Self {
         let first_user = json!({ "username": OPERATOR.name, "password": OPERATOR.secret });
         let own = json!({ "accessKey": BROKERS.name, "secretKey": BROKERS.secret });

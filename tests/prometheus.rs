@@ -1,5 +1,5 @@
-//! Tests `conf/prometheus` and `conf/grafana` with a real Prometheus, which scrapes a cluster. It must have data for every alert and every
-//! panel of the dashboard. Skipped with a message if `prometheus` is not installed.
+//! Tests `conf/prometheus` and `conf/grafana` with a real Prometheus, which scrapes a cluster. It must have data for
+//! every alert and every panel of the dashboard. Skipped with a message if `prometheus` is not installed.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -44,7 +44,8 @@ struct Prometheus {
 }
 
 impl Prometheus {
-    /// Starts Prometheus with the configuration in `conf`, for these addresses: name server, broker, slave, filter server.
+    /// Starts Prometheus with the configuration in `conf`, for these addresses: name server, broker, slave, filter
+    /// server.
     fn start(folder: &Path, metrics: &[String]) -> Self {
         let mut config =
             std::fs::read_to_string(at_root("conf/prometheus/prometheus.yml")).unwrap();
@@ -85,7 +86,8 @@ impl Prometheus {
     }
 }
 
-/// An alert's expression without its limits, so that it has a result in a healthy cluster: `a > 5 and b == 0 unless c` becomes `a and b`.
+/// An alert's expression without its limits, so that it has a result in a healthy cluster: `a > 5 and b == 0 unless c`
+/// becomes `a and b`.
 fn without_limits(expression: &str) -> String {
     let (alert, _) = expression
         .split_once(" unless ")

@@ -1,5 +1,6 @@
-//! Tests the code in the documentation. Blocks marked `sh` are run unchanged. Rust blocks must also be in this file or the order service,
-//! where they are run, and Java blocks in the programs of tests/interop. All links must lead to existing files and headings.
+//! Tests the code in the documentation. Blocks marked `sh` are run unchanged. Rust blocks must also be in this file or
+//! the order service, where they are run, and Java blocks in the programs of tests/interop. All links must lead to
+//! existing files and headings.
 
 use std::path::{Path, PathBuf};
 use std::process::Command as Process;
@@ -346,7 +347,8 @@ fn checkout(folder: &Path, ports: &dyn Fn(&str) -> String) {
         #[cfg(feature = "proxy")]
         ("mqproxy", env!("CARGO_BIN_EXE_mqproxy")),
     ] {
-        // The output is written to a file, in which the start message can be found. A check of the configuration ends at once.
+        // The output is written to a file, in which the start message can be found. A check of the configuration ends
+        // at once.
         let log = match name {
             "mqadmin" => String::new(),
             _ => format!(" >logs/{name}.$$"),
@@ -441,7 +443,8 @@ fn the_shell_blocks_of_the_page_on_accounts_run() {
     run_shell_blocks("docs/reference/accounts.md", "");
 }
 
-/// Runs `setup`, and then the shell blocks of a page. A command with the comment `prints only: TEXT` must print just that.
+/// Runs `setup`, and then the shell blocks of a page. A command with the comment `prints only: TEXT` must print just
+/// that.
 fn run_shell_blocks(name: &str, setup: &str) {
     let folder = tempfile::tempdir().unwrap();
     // `minimq` derives its brokers' ports from that of the name server.

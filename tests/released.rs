@@ -55,7 +55,8 @@ fn run(command: &str, more: &[&str]) -> Output {
     command.args(words).args(more).output().unwrap()
 }
 
-/// The words of all releases by their heading, such as `keys mqbroker`. They are merged so that each program runs only once.
+/// The words of all releases by their heading, such as `keys mqbroker`. They are merged so that each program runs only
+/// once.
 fn recorded_words() -> BTreeMap<String, BTreeSet<String>> {
     let mut merged = BTreeMap::<_, BTreeSet<_>>::new();
     for file in kept(".words") {
@@ -131,7 +132,8 @@ pub(crate) fn each_recording(ending: &str, check: impl AsyncFn(&Path) + Sync) {
     });
 }
 
-/// Checks the stores in turn. Each has a log of 64 MiB, and writing them all at once would stall the syncs of other tests.
+/// Checks the stores in turn. Each has a log of 64 MiB, and writing them all at once would stall the syncs of other
+/// tests.
 fn each_store(check: impl AsyncFn(&Path)) {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     for file in kept(".tar.gz") {

@@ -267,7 +267,8 @@ fn purged_messages_stay_gone() {
     });
 }
 
-/// The first batch leaves a debt of more than five minutes at each recorded quota, so the machine's speed does not matter.
+/// The first batch leaves a debt of more than five minutes at each recorded quota, so the machine's speed does not
+/// matter.
 fn send_after_large_batch(broker: &LocalBroker, user: &str, topic: &str) -> Command {
     let mut user = User::connect(broker, user);
     let batch = user.send(topic, 1000);

@@ -1,4 +1,5 @@
-//! Configurations and stores with which a server would be less safe than it seems, and the folders and mounts of containers.
+//! Configurations and stores with which a server would be less safe than it seems, and the folders and mounts of
+//! containers.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -480,7 +481,8 @@ fn an_expired_certificate_is_named_and_is_trouble_where_certificates_are_checked
         );
     };
     write(&home.path().join("key.pem"), &key.serialize_pem());
-    let lines = "tls.server.certPath=cert.pem tls.server.keyPath=key.pem tls.server.trustCertPath=cert.pem tls.client.authServer=true";
+    let lines = "tls.server.certPath=cert.pem tls.server.keyPath=key.pem tls.server.trustCertPath=cert.pem \
+                 tls.client.authServer=true";
     for program in [NAME_SERVER, BROKER, FILTER_SERVER] {
         certify(2001);
         let port = ports::free(1);
@@ -528,7 +530,8 @@ fn published_secrets_and_an_unchecked_ca_are_warnings_in_log_and_health() {
     for program in [NAME_SERVER, BROKER, FILTER_SERVER, PROXY] {
         let port = ports::free(1);
         let mut lines = format!(
-            "tls.enable=true tls.client.trustCertPath=ca.pem metricsExporterType=PROM metricsPromExporterPort={port} mappedFileSizeCommitLog=65536"
+            "tls.enable=true tls.client.trustCertPath=ca.pem metricsExporterType=PROM metricsPromExporterPort={port} \
+             mappedFileSizeCommitLog=65536"
         );
         let mut warnings = vec![("tls", "a trustCertPath names a CA")];
         if program != PROXY {

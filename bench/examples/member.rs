@@ -1,4 +1,5 @@
-//! The client crate's consumers for `tests/interop/positions.sh`. `tests/interop/sdk/harness.py` describes the requests.
+//! The client crate's consumers for `tests/interop/positions.sh`. `tests/interop/sdk/harness.py` describes the
+//! requests.
 
 use std::collections::HashMap;
 use std::sync::Arc;

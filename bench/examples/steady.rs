@@ -1,5 +1,6 @@
-//! `steady NAME_SERVERS TOPIC` sends and consumes with the client's defaults, and prints a journal for `bench/failover`. It also prints each body
-//! that is acknowledged or consumed. The variables `STEADY_USER`, `STEADY_PASSWORD` and `STEADY_CA` are for a cluster of nodes.
+//! `steady NAME_SERVERS TOPIC` sends and consumes with the client's defaults, and prints a journal for
+//! `bench/failover`. It also prints each body that is acknowledged or consumed. The variables `STEADY_USER`,
+//! `STEADY_PASSWORD` and `STEADY_CA` are for a cluster of nodes.
 
 use std::time::{Duration, UNIX_EPOCH};
 

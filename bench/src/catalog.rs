@@ -274,7 +274,8 @@ impl<'o> Cluster<'o> {
     }
 }
 
-/// Measures failovers before and after `cluster init`, and then new sets with and without a catalog in turn. Prints a table.
+/// Measures failovers before and after `cluster init`, and then new sets with and without a catalog in turn. Prints a
+/// table.
 pub fn run(options: &CatalogOptions) -> anyhow::Result<()> {
     ensure!(
         options.failovers <= options.sets / 2,

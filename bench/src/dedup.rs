@@ -69,7 +69,8 @@ pub fn run(options: &DedupOptions) -> anyhow::Result<()> {
         }
     }
     print_line(format_args!(
-        "| send 1 KiB, 8×32 | % of the first | 1000 messages/s | CPU s a million | p50 µs | p99 µs | p99.9 µs |\n|---|---|---|---|---|---|---|"
+        "| send 1 KiB, 8×32 | % of the first | 1000 messages/s | CPU s a million | p50 µs | p99 µs | p99.9 µs |\n\
+         |---|---|---|---|---|---|---|"
     ))?;
     for ((name, ..), row_reports) in ROWS.iter().zip(&reports) {
         let percentages = row_reports

@@ -560,7 +560,8 @@ pub fn run(options: &FilterOptions) -> anyhow::Result<()> {
         latencies_with_looping_filters(options, servers.filter_server.addr)?;
     let ms = |times: &Histogram<u64>, quantile| times.value_at_quantile(quantile) as f64 / 1e6;
     print_line(format_args!(
-        "a pull alone: p50 {:.2} ms, p99 {:.2} ms; beside {LOOPING_GROUPS} groups whose filters loop: p50 {:.2} ms, p99 {:.2} ms",
+        "a pull alone: p50 {:.2} ms, p99 {:.2} ms; beside {LOOPING_GROUPS} groups whose filters loop: p50 {:.2} ms, \
+         p99 {:.2} ms",
         ms(&alone, 0.5),
         ms(&alone, 0.99),
         ms(&with_looping, 0.5),

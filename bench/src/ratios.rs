@@ -106,8 +106,8 @@ pub(crate) fn systems_in_turn<T>(
     Ok(results)
 }
 
-/// Waits up to 10 s until these processes use less than a fifth of a core. A JVM goes on compiling after its load has ended, and
-/// would slow the next system.
+/// Waits up to 10 s until these processes use less than a fifth of a core. A JVM goes on compiling after its load has
+/// ended, and would slow the next system.
 pub(crate) fn wait_until_idle(pids: &[u32]) -> anyhow::Result<()> {
     let period = Duration::from_millis(200);
     for _ in 0..50 {

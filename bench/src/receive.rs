@@ -358,7 +358,8 @@ fn measure_many_in_flight(options: &ReceiveOptions, mut server: Server) -> anyho
     let mib_in_flight = memory_mib(&server)?;
     server = server.kill_and_restart()?;
     print_line(format_args!(
-        "{count} messages in flight: {mib_in_flight:.0} MiB (RssAnon), {mib_before:.0} MiB before. Ready after a kill in {:.2?}, before in {startup_before:.2?}",
+        "{count} messages in flight: {mib_in_flight:.0} MiB (RssAnon), {mib_before:.0} MiB before. Ready after a kill \
+         in {:.2?}, before in {startup_before:.2?}",
         server.startup_time
     ))
 }

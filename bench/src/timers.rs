@@ -191,8 +191,8 @@ fn measure_many_pending(options: &TimersOptions, mut server: Server) -> anyhow::
     )?;
     let (time_to_first_timer, restarted_mib) = (started.elapsed(), mib(&server)?);
     print_line(format_args!(
-        "\n{count} timers of 128 B wait: {filled_mib:.0} MiB (RssAnon), {idle_mib:.0} MiB before. After a kill: ready in {time_to_ready:.1?}, \
-         the next timer in {time_to_first_timer:.1?}, {restarted_mib:.0} MiB"
+        "\n{count} timers of 128 B wait: {filled_mib:.0} MiB (RssAnon), {idle_mib:.0} MiB before. After a kill: ready \
+         in {time_to_ready:.1?}, the next timer in {time_to_first_timer:.1?}, {restarted_mib:.0} MiB"
     ))
 }
 
@@ -216,8 +216,9 @@ pub fn run(options: &TimersOptions) -> anyhow::Result<()> {
         }
     }
     print_line(format_args!(
-        "| 1 KiB | late at 1,000/s: p50 ms | p99 ms | most ms | 1000 plain sends/s | timed sends, % of these | {} due at once, % | \
-         sends beside them: p99 ms | failed |\n|---|---|---|---|---|---|---|---|---|",
+        "| 1 KiB | late at 1,000/s: p50 ms | p99 ms | most ms | 1000 plain sends/s | timed sends, % of these | {} due \
+         at once, % | sends beside them: p99 ms | failed |\n\
+         |---|---|---|---|---|---|---|---|---|",
         options.burst
     ))?;
     let has_failed = minimq_rounds.iter().any(|[.., failures]| *failures > 0.0);

@@ -25,7 +25,8 @@ struct Wakeups {
     retries: BTreeSet<(Box<str>, Box<str>)>,
 }
 
-/// The store calls this listener for every message that becomes readable. It answers the pulls that wait for the message.
+/// The store calls this listener for every message that becomes readable. It answers the pulls that wait for the
+/// message.
 pub(crate) struct ArrivalListener {
     broker: Weak<Broker>,
     runtime: Handle,

@@ -1,4 +1,5 @@
-//! Starts and stops a broker: opens the store, binds the sockets, and starts the background tasks. Stopping is the reverse.
+//! Starts and stops a broker: opens the store, binds the sockets, and starts the background tasks. Stopping is the
+//! reverse.
 //!
 //! The *VIP socket* is RocketMQ's second client port.
 
@@ -44,7 +45,8 @@ pub struct Running {
     _users_lock: Option<ha::UsersFolderLock>,
 }
 
-/// Ends the background tasks if a broker is dropped without being stopped. Otherwise waiting threads would keep the runtime from ending.
+/// Ends the background tasks if a broker is dropped without being stopped. Otherwise waiting threads would keep the
+/// runtime from ending.
 struct StopOnDrop(Arc<Broker>);
 
 impl Drop for StopOnDrop {
@@ -65,7 +67,8 @@ impl Broker {
         Self::start_at(config, 0, progress).await
     }
 
-    /// As [`start`](Self::start), but `listenPort=0` takes this port if it is free, so that a restarted broker keeps its address.
+    /// As [`start`](Self::start), but `listenPort=0` takes this port if it is free, so that a restarted broker keeps
+    /// its address.
     pub async fn start_at(
         config: Config<BrokerConfig>,
         port: u16,
@@ -294,7 +297,8 @@ impl Running {
         if force_closed > 0 {
             tracing::warn!(
                 connections = force_closed,
-                "connections were closed before all their requests were answered; producers may send stored messages again"
+                "connections were closed before all their requests were answered; producers may send stored messages \
+                 again"
             );
         }
         let journal_broker = broker.clone();

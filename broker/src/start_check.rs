@@ -88,8 +88,8 @@ pub(crate) fn refuse_dledger(settings: &BrokerConfig) -> Result<(), StartError> 
         .filter(|_| !root.join("queues").exists())
     {
         Some(folder) => Err(StartError::Setting(format!(
-            "{} belongs to DLedger (enableDLegerCommitLog), whose log mini-MQ cannot read. Nothing was changed. Set another \
-             storePathRootDir, and copy messages with `mqadmin topic consume` and `mqadmin topic produce`",
+            "{} belongs to DLedger (enableDLegerCommitLog), whose log mini-MQ cannot read. Nothing was changed. Set \
+             another storePathRootDir, and copy messages with `mqadmin topic consume` and `mqadmin topic produce`",
             folder.display()
         ))),
         None => Ok(()),

@@ -1,4 +1,5 @@
-//! Exchanges messages with a stock client: `interop NAMESRV pair-send|pair-receive... topic=NAME`. `tests/interop` runs it.
+//! Exchanges messages with a stock client: `interop NAMESRV pair-send|pair-receive... topic=NAME`. `tests/interop` runs
+//! it.
 
 mod common;
 

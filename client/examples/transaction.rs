@@ -1,4 +1,5 @@
-//! Three transactions: one commits, one rolls back, and the checker decides about the third. Consumers only get committed messages.
+//! Three transactions: one commits, one rolls back, and the checker decides about the third. Consumers only get
+//! committed messages.
 
 mod common;
 

@@ -1,5 +1,5 @@
-//! A consumer with a WebAssembly filter, which keeps messages with a body of even length. The filter runs on a filter server
-//! (`mqfiltersrv`), so each broker needs one.
+//! A consumer with a WebAssembly filter, which keeps messages with a body of even length. The filter runs on a filter
+//! server (`mqfiltersrv`), so each broker needs one.
 
 mod common;
 

@@ -107,7 +107,8 @@ impl Drop for Shared {
     }
 }
 
-/// The blocking form of [`crate::Client`]. Cheap to clone. It ends when its last clone, producer and consumer is dropped.
+/// The blocking form of [`crate::Client`]. Cheap to clone. It ends when its last clone, producer and consumer is
+/// dropped.
 #[derive(Debug, Clone)]
 pub struct Client(Arc<Shared>);
 

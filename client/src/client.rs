@@ -74,8 +74,8 @@ impl ClientBuilder {
         self
     }
 
-    /// A URL that returns the list of name servers. It is read at the start and then every two minutes. Needs the feature
-    /// `http-lookup`.
+    /// A URL that returns the list of name servers. It is read at the start and then every two minutes. Needs the
+    /// feature `http-lookup`.
     pub fn name_server_endpoint(mut self, url: impl Into<String>) -> Self {
         self.settings.endpoint = Some(url.into());
         self
@@ -133,7 +133,8 @@ impl ClientBuilder {
         self
     }
 
-    /// All settings of TLS, such as a client certificate. [`tls_ca`](Self::tls_ca) is usually enough. Needs the feature `tls`.
+    /// All settings of TLS, such as a client certificate. [`tls_ca`](Self::tls_ca) is usually enough. Needs the feature
+    /// `tls`.
     pub fn tls(mut self, tls: ClientTls) -> Self {
         self.tls = tls;
         self

@@ -93,7 +93,8 @@ impl DeliveryBuilder {
         self
     }
 
-    /// Sets [`Delivery::last_error`]. As in a real retry, the text is cut to 1 KiB, and control characters become spaces.
+    /// Sets [`Delivery::last_error`]. As in a real retry, the text is cut to 1 KiB, and control characters become
+    /// spaces.
     pub fn last_error(mut self, text: impl Into<String>) -> Self {
         self.last_error = Some(text.into());
         self
@@ -147,7 +148,8 @@ impl DeliveryBuilder {
         self
     }
 
-    /// Makes the delivery. Fails if the message is not valid, for example if its body is empty or a property has a reserved name.
+    /// Makes the delivery. Fails if the message is not valid, for example if its body is empty or a property has a
+    /// reserved name.
     pub fn build(self) -> Result<Delivery> {
         // The limit on bodies is a setting of producers, and there is no producer here.
         self.message.check(usize::MAX)?;

@@ -127,8 +127,9 @@ impl Dialler {
     fn wrong_broker_error(&self, addr: &str) -> Arc<str> {
         let servers = self.name_servers.list().join(";");
         format!(
-            "{WRONG_BROKER} at {addr}, so nothing was sent to it. Behind mapped ports or a tunnel, give the address of the cluster's \
-             gateway (its port 8081) instead of {servers}, or set brokerIP1 and listenPort to what clients dial"
+            "{WRONG_BROKER} at {addr}, so nothing was sent to it. Behind mapped ports or a tunnel, give the address of \
+             the cluster's gateway (its port 8081) instead of {servers}, or set brokerIP1 and listenPort to what \
+             clients dial"
         )
         .into()
     }

@@ -26,7 +26,8 @@ pub const LONE_NAME_SERVER: &str =
 fn describe_name_servers(tried: &str, source: &CallError) -> String {
     match source {
         CallError::Connect { addr, reason } if &**reason == LONE_NAME_SERVER => format!(
-            "the name server {addr} answers, but {reason} ({tried}). If it is on the only node that is left, start the others. Otherwise check the network between them"
+            "the name server {addr} answers, but {reason} ({tried}). If it is on the only node that is left, start the \
+             others. Otherwise check the network between them"
         ),
         _ => format!("no name server answers, tried {tried}: {source}"),
     }
@@ -74,7 +75,8 @@ pub enum Error {
     /// The group is unknown to the name servers. They know a group only by its retry topic, which is created when its
     /// first member connects.
     #[error(
-        "no name server knows group {group}: no member of it has ever connected, or it has another name (there is no topic {})",
+        "no name server knows group {group}: no member of it has ever connected, or it has another name (there is no \
+         topic {})",
         minimq_protocol::name::retry_topic(.group)
     )]
     GroupNotFound {
@@ -256,7 +258,8 @@ pub enum Error {
     },
     /// Another member of the group holds the lock of a queue.
     #[error(
-        "another member holds the lock of {queue}: it is finishing its handlers, or it has crashed and the lock expires within 60 s"
+        "another member holds the lock of {queue}: it is finishing its handlers, or it has crashed and the lock \
+         expires within 60 s"
     )]
     QueueLocked {
         /// The queue.
@@ -264,7 +267,8 @@ pub enum Error {
     },
     /// A queue stops at a message that this client cannot read.
     #[error(
-        "{queue} stops at offset {offset}, whose message cannot be read: {reason}; raise max_plain_body, build with the feature of its compression, or pass it with seek or `mqadmin group skip`"
+        "{queue} stops at offset {offset}, whose message cannot be read: {reason}; raise max_plain_body, build with \
+         the feature of its compression, or pass it with seek or `mqadmin group skip`"
     )]
     Unreadable {
         /// The queue.
@@ -286,7 +290,8 @@ pub enum Error {
     },
     /// The members of a group differ in their topics or filters, so some messages reach none of them.
     #[error(
-        "another member of group {group} does not subscribe topic {topic} as this one does, so messages are stuck or skipped; give all members the same topics and filters, or each service its own group"
+        "another member of group {group} does not subscribe topic {topic} as this one does, so messages are stuck or \
+         skipped; give all members the same topics and filters, or each service its own group"
     )]
     MixedSubscriptions {
         /// The group.

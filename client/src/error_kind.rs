@@ -35,7 +35,8 @@ pub enum ErrorKind {
 }
 
 impl Error {
-    /// The class of this error. One that wraps another, such as [`SendFailed`](Self::SendFailed), has the class of its cause.
+    /// The class of this error. One that wraps another, such as [`SendFailed`](Self::SendFailed), has the class of its
+    /// cause.
     pub fn kind(&self) -> ErrorKind {
         match self {
             Self::SendFailed { source, .. }

@@ -65,10 +65,10 @@
 //! | your own loop over whole queues, with offsets and seeking | [`PullConsumer`] |
 //! | no tokio | [`blocking`] |
 //!
-//! [`PushConsumer`], [`Receiver`] and [`PullConsumer`] all have
-//! [`ready`](PushConsumer::ready), [`status`](PushConsumer::status), [`events`](PushConsumer::events),
-//! [`stop`](PushConsumer::stop) and [`run_until`](PushConsumer::run_until). The [`examples`] include an axum service that uses
-//! them. [`Delivery::builder`] makes messages for the tests of your handlers.
+//! [`PushConsumer`], [`Receiver`] and [`PullConsumer`] all have [`ready`](PushConsumer::ready),
+//! [`status`](PushConsumer::status), [`events`](PushConsumer::events), [`stop`](PushConsumer::stop) and
+//! [`run_until`](PushConsumer::run_until). The [`examples`] include an axum service that uses them.
+//! [`Delivery::builder`] makes messages for the tests of your handlers.
 //!
 //! # Which method to take
 //!

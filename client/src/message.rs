@@ -152,7 +152,8 @@ impl Message {
     /// Sets the priority. The message goes to the queue with this id, or to the topic's last queue if the priority is
     /// higher. On a topic with `message.type=PRIORITY`, consumers in receive mode get higher priorities first.
     ///
-    /// The send is refused if the message is also delayed, in a message group, in a transaction or in an explicit batch.
+    /// The send is refused if the message is also delayed, in a message group, in a transaction or in an explicit
+    /// batch.
     pub fn priority(self, priority: u16) -> Self {
         self.property(name::PRIORITY, priority.to_string())
     }
@@ -172,9 +173,9 @@ impl Message {
                 .any(|(name, _)| name == name::SHARDING_KEY)
     }
 
-    /// Gives the message an identity of the application's own, such as an order number. A topic with the attribute `dedup.window`
-    /// stores only the first message with this id within the window, whatever the bodies and the producers are. The receipts of the
-    /// others [say so](crate::SendReceipt::is_duplicate).
+    /// Gives the message an identity of the application's own, such as an order number. A topic with the attribute
+    /// `dedup.window` stores only the first message with this id within the window, whatever the bodies and the
+    /// producers are. The receipts of the others [say so](crate::SendReceipt::is_duplicate).
     ///
     /// On other topics the id is just the property `DEDUP_ID`.
     ///
@@ -305,7 +306,8 @@ impl Message {
         }
         if let Some(key) = &self.key_with_space {
             return refuse(
-                format!("the key \"{key}\" contains a space, which separates keys: replace the space, or add each key by itself")
+                format!("the key \"{key}\" contains a space, which separates keys: replace the space, or add each key \
+                         by itself")
                     .into(),
             );
         }

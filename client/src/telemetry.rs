@@ -15,8 +15,8 @@ use crate::{Delivery, Message};
 const TRACEPARENT: &str = "traceparent";
 const TRACESTATE: &str = "tracestate";
 
-/// A hook for producers and push consumers. Messages get the context of the span in which they are sent, and handlers run in a
-/// child of it. A handler of several messages runs in a span with a link to each.
+/// A hook for producers and push consumers. Messages get the context of the span in which they are sent, and handlers
+/// run in a child of it. A handler of several messages runs in a span with a link to each.
 ///
 /// The span of a handler that does not succeed has the `error.type` `failed`, `timed_out` or `panicked`.
 #[derive(Debug, Clone, Copy, Default)]

@@ -396,8 +396,8 @@ async fn an_open_batch_is_sent_when_no_message_can_be_added() {
         ..NEVER
     };
     let producer = builder.batching(two).build().await.unwrap();
-    // There is room for four messages. Each has its own topic, so no batch is full; they are sent because a fifth message waits for
-    // room. The sixth is sent when there is room again, and fills a batch together with the fifth.
+    // There is room for four messages. Each has its own topic, so no batch is full; they are sent because a fifth
+    // message waits for room. The sixth is sent when there is room again, and fills a batch together with the fifth.
     let [first @ .., fifth, sixth] =
         [0, 1, 2, 3, 4, 4].map(|n| Message::new(format!("topic-{n}"), "x"));
     let others = async {

@@ -149,8 +149,8 @@ async fn pulls_use_the_configured_size_and_waiting_time() {
     }
 }
 
-/// Offers a consumer more messages than its limits allow, with handlers that wait. Returns how many messages it holds, and how many
-/// handlers run.
+/// Offers a consumer more messages than its limits allow, with handlers that wait. Returns how many messages it holds,
+/// and how many handlers run.
 async fn held(limits: impl FnOnce(Limited) -> Limited) -> (usize, usize) {
     let (fake, client) = start().await;
     let gate = Arc::new(Semaphore::new(0));

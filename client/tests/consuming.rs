@@ -414,8 +414,8 @@ async fn dropped_handles_leave_their_groups() {
         })
         .await;
     }
-    // The group can be used again at once. The old member's unregistration, which may still be running, does not remove the new
-    // member.
+    // The group can be used again at once. The old member's unregistration, which may still be running, does not remove
+    // the new member.
     let first = counting(&client, "push", "dropped", Filter::all(), &Seen::default()).await;
     first.shutdown().await;
     let second = counting(&client, "push", "dropped", Filter::all(), &Seen::default()).await;

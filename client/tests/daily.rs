@@ -1,4 +1,5 @@
-//! What a service needs every day: typed messages, the errors of handlers, figures, hooks that add properties, and keyed batches.
+//! What a service needs every day: typed messages, the errors of handlers, figures, hooks that add properties, and
+//! keyed batches.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! What a consumer logs and counts when it gives a message up, and how it retries one that its broker does not take back.
+//! What a consumer logs and counts when it gives a message up, and how it retries one that its broker does not take
+//! back.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Clients, producers and consumers end by a shutdown, by being dropped, or with their runtime. In each case no task remains, nothing
-//! panics, and no message is lost for other members.
+//! Clients, producers and consumers end by a shutdown, by being dropped, or with their runtime. In each case no task
+//! remains, nothing panics, and no message is lost for other members.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,4 +1,5 @@
-//! Runs every example with a cluster. Each must print something and end by itself, except the service, which ends on SIGTERM.
+//! Runs every example with a cluster. Each must print something and end by itself, except the service, which ends on
+//! SIGTERM.
 
 use std::path::PathBuf;
 use std::process::{Command, Stdio};

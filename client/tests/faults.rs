@@ -1,5 +1,5 @@
-//! Faults under traffic: connections that are cut, silent or slow; brokers and name servers that restart; consumers that join and
-//! leave. Every acknowledged message is delivered in the end.
+//! Faults under traffic: connections that are cut, silent or slow; brokers and name servers that restart; consumers
+//! that join and leave. Every acknowledged message is delivered in the end.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -358,7 +358,8 @@ async fn a_group_begins_at_the_configured_position() {
     WAIT.until_async("the new one comes", async || seen.count("new") == 1)
         .await;
     consumer.shutdown().await;
-    // Brokers make every new group read a young queue from its first message on. This group has an offset, so it continues there.
+    // Brokers make every new group read a young queue from its first message on. This group has an offset, so it
+    // continues there.
     let again = Seen::default();
     let consumer = reading(&client, "begin-consumer", "begin")
         .run(writing(&again))

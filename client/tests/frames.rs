@@ -1,5 +1,5 @@
-//! Compares each request byte by byte with that of the stock Java client for the same call. The order of header fields, ids and times
-//! may differ, as they do between runs of the Java client.
+//! Compares each request byte by byte with that of the stock Java client for the same call. The order of header fields,
+//! ids and times may differ, as they do between runs of the Java client.
 
 use std::path::Path;
 use std::time::Duration;
@@ -25,7 +25,8 @@ fn golden(name: &str) -> (Bytes, Command) {
     (bytes, command)
 }
 
-/// Adapts our request to the stock client's: request number, language, order of fields, and the values of the given fields.
+/// Adapts our request to the stock client's: request number, language, order of fields, and the values of the given
+/// fields.
 fn adapted(ours: &Command, stock: &Command, differing: &[&str]) -> Command {
     let mut command = ours.clone();
     command.opaque = stock.opaque;
@@ -57,8 +58,8 @@ fn assert_same(ours: &Command, frame: &str, differing: &[&str]) {
     assert_eq!(own.to_frame(), without_encoding(&bytes), "{frame}");
 }
 
-/// Removes the JSON member for the header encoding. The stock client sends it, although the frame's length field has the same
-/// information.
+/// Removes the JSON member for the header encoding. The stock client sends it, although the frame's length field has
+/// the same information.
 fn without_encoding(frame: &Bytes) -> Vec<u8> {
     let member = br#""serializeTypeCurrentRPC":"JSON","#;
     let Some(at) = frame.windows(member.len()).position(|part| part == member) else {

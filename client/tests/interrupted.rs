@@ -120,7 +120,8 @@ pub(crate) fn recall_handle() -> String {
     handle.encode()
 }
 
-/// Runs `call` while both servers are away, and then while either goes away before it, at its first request, its second, and so on.
+/// Runs `call` while both servers are away, and then while either goes away before it, at its first request, its
+/// second, and so on.
 async fn check_each_step<T>(call: impl AsyncFn(&Pair) -> Result<T>) {
     let pair = Pair::start().await;
     for server in &pair.servers {

@@ -1,4 +1,5 @@
-//! An application can name the types in the client's signatures without another dependency. These tests pass if they compile.
+//! An application can name the types in the client's signatures without another dependency. These tests pass if they
+//! compile.
 
 use minimq_client::hooks::{ConsumeHook, Consuming};
 use minimq_client::protocol::body::{ClusterInfo, TopicConfig};

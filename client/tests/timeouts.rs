@@ -1,5 +1,5 @@
-//! A send ends within its timeout, whatever it has waited for. The servers hang, so the tests can stop the clock and let
-//! it jump from timer to timer.
+//! A send ends within its timeout, whatever it has waited for. The servers hang, so the tests can stop the clock and
+//! let it jump from timer to timer.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! After restarts and outages no queue stays unpulled for more than 35 seconds, with the settings a client has by default:
-//! counted from the moment when everything is there again, for each queue by a message of its own.
+//! After restarts and outages no queue stays unpulled for more than 35 seconds, with the settings a client has by
+//! default: counted from the moment when everything is there again, for each queue by a message of its own.
 
 use std::time::{Duration, Instant};
 

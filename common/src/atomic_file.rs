@@ -33,7 +33,8 @@ pub enum AtomicFileError {
     },
     /// Neither the file nor its backup can be parsed.
     #[error(
-        "{} cannot be read ({main}), and its backup {} neither ({backup}); repair one of them, or move both away to start empty",
+        "{} cannot be read ({main}), and its backup {} neither ({backup}); repair one of them, or move both away to \
+         start empty",
         path.display(), backup_path(path).display()
     )]
     Damaged {

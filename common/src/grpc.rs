@@ -16,16 +16,18 @@ pub const PROXY_STARTED: &str = "rocketmq-proxy startup successfully";
 crate::config! {
     /// The port and the limits of a proxy.
     pub struct GrpcKeys {
-        /// Port of the proxy, for the gRPC SDKs and for classic clients; 0 takes a free one. A broker has a proxy only with `--enable-proxy`.
+        /// Port of the proxy, for the gRPC SDKs and for classic clients; 0 takes a free one. A broker has a proxy only
+        /// with `--enable-proxy`.
         port: u16 = 8081, "grpcServerPort";
         /// Whether the proxy's port also takes the classic protocol, including the requests of `mqadmin`.
         gateway_enable: bool = true, "gatewayEnable";
         /// Whether the proxy's port also takes sends and receives over HTTP.
         http_enable: bool = true, "httpEnable";
-        /// Whether HTTP clients on other machines may send their passwords without TLS, as behind a balancer that ends TLS.
+        /// Whether HTTP clients on other machines may send their passwords without TLS, as behind a balancer that ends
+        /// TLS.
         http_plain_passwords: bool = false, "httpAllowPasswordsWithoutTls";
-        /// Addresses or CIDR blocks of balancers, separated by commas. Their connections to the proxy must begin with a header of
-        /// the PROXY protocol, which names the client.
+        /// Addresses or CIDR blocks of balancers, separated by commas. Their connections to the proxy must begin with a
+        /// header of the PROXY protocol, which names the client.
         balancers: Networks = Networks::default(), "grpcProxyProtocolFrom";
         /// How long the proxy still serves after SIGTERM, while its health checks fail.
         drain_ms: u64 = 2_000, "grpcDrainMillis", range(0..=600_000);
@@ -39,8 +41,8 @@ crate::config! {
         max_streams: usize = 2_000, "grpcMaxConcurrentCallsPerConnection", range(1..=1_000_000);
         /// Maximum number of calls that wait for messages at the proxy.
         max_waiting: usize = 100_000, "grpcMaxWaitingReceives", range(1..=10_000_000);
-        /// Maximum total size of the requests that the proxy has not answered yet, with unpacked bodies. Responses that clients
-        /// have not read yet may have as much again.
+        /// Maximum total size of the requests that the proxy has not answered yet, with unpacked bodies. Responses that
+        /// clients have not read yet may have as much again.
         max_pending_bytes: ByteSize = ByteSize::mib(256), "grpcMaxPendingBytes", range(ByteSize(1 << 16)..=ByteSize(1 << 40));
     }
 }

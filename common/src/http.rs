@@ -123,8 +123,8 @@ pub struct Reply {
 }
 
 impl Reply {
-    /// A file that browsers save, with the status and the headers of `head`. Of the name only letters, digits, `-` and `.` are
-    /// kept, so it cannot end the header or name a folder.
+    /// A file that browsers save, with the status and the headers of `head`. Of the name only letters, digits, `-` and
+    /// `.` are kept, so it cannot end the header or name a folder.
     #[must_use]
     pub fn file(head: Response, name: &str, body: Vec<u8>) -> Self {
         let is_plain = |c: char| c.is_ascii_alphanumeric() || "-.".contains(c);

@@ -92,7 +92,8 @@ pub fn read_without_waiting(file: &File, buffer: &mut [u8], offset: u64) -> io::
             Err(Errno::AGAIN | Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) => {
                 Err(ErrorKind::WouldBlock.into())
             }
-            // Linux 5.9 and 5.10 may return 0 before the end of the file. A read that may wait finds out whether it is the end.
+            // Linux 5.9 and 5.10 may return 0 before the end of the file. A read that may wait finds out whether it is
+            // the end.
             Ok(0) if !buffer.is_empty() => Err(ErrorKind::WouldBlock.into()),
             result => Ok(result?),
         }
@@ -181,8 +182,9 @@ fn fsync_recursively(path: &Path) -> io::Result<()> {
     })
 }
 
-/// Whether a write to allocated blocks of the file never needs new ones. That holds for ext2 to ext4, XFS and tmpfs. btrfs, ZFS,
-/// bcachefs and APFS use new blocks for each write. For FUSE, overlayfs and network file systems it is unknown.
+/// Whether a write to allocated blocks of the file never needs new ones. That holds for ext2 to ext4, XFS and tmpfs.
+/// btrfs, ZFS, bcachefs and APFS use new blocks for each write. For FUSE, overlayfs and network file systems it is
+/// unknown.
 pub fn writes_in_place(file: &File) -> io::Result<bool> {
     on_linux!({
         // The `statfs` magic numbers of ext2 to ext4, XFS and tmpfs.

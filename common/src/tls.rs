@@ -66,7 +66,8 @@ pub fn check(keys: &impl Section) -> Result<(), Invalid> {
     if has_value("tls.test.mode.enable", "true")
         && (has_value(CLIENT_AUTH, "require") || has_value("tls.server.authClient", "true"))
     {
-        let expected = "false, with tls.server.certPath and tls.server.keyPath: in test mode no certificate of a client is checked";
+        let expected = "false, with tls.server.certPath and tls.server.keyPath: in test mode no certificate of a \
+                        client is checked";
         return Err(Invalid::new("tls.test.mode.enable", expected));
     }
     if has_value("tls.server.mode", "disabled") && has_value(CLIENT_AUTH, "require") {

@@ -38,7 +38,8 @@ minimq_common::config! {
         filter_class_repertory_url: String = String::new(), "filterClassRepertoryUrl", important;
         /// Whether a module of the repository is accepted only if the file URL/NAME.wasm.sha256 contains its SHA-256.
         filter_class_repertory_hashes: bool = false, "filterClassRepertoryHashes";
-        /// Certificates of the authorities that may sign the repository's certificate, PEM. Default: the public authorities.
+        /// Certificates of the authorities that may sign the repository's certificate, PEM. Default: the public
+        /// authorities.
         filter_class_repertory_trust: Option<PathBuf> = None, "filterClassRepertoryTrustCertPath";
         /// Interval at which the repository is checked for new modules, ms.
         filter_class_repertory_interval: u64 = 60_000, "filterClassRepertoryInterval", range(10..=86_400_000);
@@ -49,7 +50,8 @@ minimq_common::config! {
         filter_error_policy: String = "fail".into(), "filterErrorPolicy", important;
         /// Time limit of a filter for one message, ms. It gets as much again for each 64 KiB of the body that it reads.
         filter_message_timeout: u64 = 10, "filterMessageTimeout", range(1..=10_000);
-        /// Time limit of a filter for all messages of a pull, ms. After that, the pull returns the messages that are decided.
+        /// Time limit of a filter for all messages of a pull, ms. After that, the pull returns the messages that are
+        /// decided.
         filter_batch_timeout: u64 = 50, "filterBatchTimeout", range(1..=10_000);
         /// Time limit for the start of an instance (start function, _initialize and init together), ms.
         filter_start_timeout: u64 = 100, "filterStartTimeout", range(1..=10_000);
@@ -73,7 +75,8 @@ minimq_common::config! {
         filter_expiry: u64 = 600_000, "filterExpiry", range(100..=86_400_000);
         /// Number of threads that run filters. 0: one per processor, but at least 2.
         filter_threads: usize = 0, "filterThreads", range(0..=1_024);
-        /// If compiling a module takes longer than this, the consumer has to upload it again, ms. Stock clients give up after 5 s.
+        /// If compiling a module takes longer than this, the consumer has to upload it again, ms. Stock clients give up
+        /// after 5 s.
         filter_compile_wait: u64 = 4_000, "filterCompileWait", range(1..=60_000);
         /// Most modules that may wait to be compiled.
         max_compile_queue: usize = 64, "maxCompileQueue", range(1..=10_000);
@@ -84,7 +87,8 @@ minimq_common::config! {
         max_pulls: usize = 20_000, "maxPulls", range(1..=10_000_000);
         /// Largest total size of the messages in one group's pulls.
         max_pulled_bytes_per_group: ByteSize = ByteSize::mib(64), "maxPulledBytesPerGroup";
-        /// Largest total size of the messages in all pulls. Default: 512 MiB, or a quarter of the memory if that is less.
+        /// Largest total size of the messages in all pulls. Default: 512 MiB, or a quarter of the memory if that is
+        /// less.
         max_pulled_bytes: ByteSize = ByteSize(memory::at_most(512 << 20, 4) as u64), "maxPulledBytes";
         /// Whether pulls at the broker use the consumer's group. false: the group FILTERSRV_CONSUMER, as in RocketMQ.
         pull_as_own_group: bool = true, "pullAsOwnGroup";
@@ -111,12 +115,14 @@ minimq_common::config! {
         max_connections: usize = 10_000, "maxConnections", range(1..=1_000_000);
         /// A connection without traffic for this long is closed, seconds.
         server_channel_max_idle_time_seconds: u32 = 120, "serverChannelMaxIdleTimeSeconds", range(1..=86_400);
-        /// How long the filter server still serves consumers after it has unregistered, ms. Consumers notice that within 30 s.
+        /// How long the filter server still serves consumers after it has unregistered, ms. Consumers notice that
+        /// within 30 s.
         shutdown_drain_time: u32 = 10_000, "shutdownDrainTime", range(0..=600_000);
 
         /// TLS on the port: disabled, permissive or enforcing.
         tls_mode: String = "permissive".into(), "tls.server.mode";
-        /// Whether to use a certificate that is generated at each start, instead of the files below. With tls.server.certPath the default is false.
+        /// Whether to use a certificate that is generated at each start, instead of the files below. With
+        /// tls.server.certPath the default is false.
         tls_test_mode: bool = true, "tls.test.mode.enable", derived(|c| c.tls_cert.is_none());
         /// Whether clients have to send a certificate: none, optional or require.
         tls_client_auth: String = "none".into(), "tls.server.need.client.auth";

@@ -26,7 +26,8 @@ use crate::upload::hash_of;
 
 /// The error for a filter whose own start code has failed. The numbers are the error codes that a filter gets when it
 /// reads a parameter.
-const WRONG_PARAMETERS: &str = "it does not start with these parameters (-1 stands for a missing one, -3 for one that is no number)";
+const WRONG_PARAMETERS: &str = "it does not start with these parameters (-1 stands for a missing one, -3 for one that \
+    is no number)";
 
 /// The longest wait for a compilation. The broker gives up after 12 s, which leaves 2 s for transferring a large module
 /// on a busy machine.

@@ -46,7 +46,8 @@ impl Service for Handler {
             && state.access.is_none()
             && !state.registration.broker_allows_anonymous()
         {
-            let remark = "unlike its broker, this filter server has no access control: turn that on, or use its inner address";
+            let remark = "unlike its broker, this filter server has no access control: turn that on, or use its inner \
+                          address";
             return answers.refuse(command.id(), response::NO_PERMISSION, remark);
         }
         let rights = match check_access(state, &command, answers.connection()) {

@@ -343,7 +343,8 @@ fn missing_filter_remark(choice: &FilterChoice, key: &FilterKey) -> String {
             )
         }
         FilterChoice::Ambiguous => format!(
-            "Find Filter class failed, upload first: members of the group use different filters and this connection has uploaded none, {key}"
+            "Find Filter class failed, upload first: members of the group use different filters and this connection \
+             has uploaded none, {key}"
         ),
         FilterChoice::None(None) | FilterChoice::Filter(_) => {
             format!("Find Filter class failed, not registered, upload first, {key}")

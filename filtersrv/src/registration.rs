@@ -201,7 +201,8 @@ impl Registration {
         {
             tracing::error!(
                 remark = answer.remark(),
-                "the account accessKey of this filter server may not subscribe at the broker: give it SUB on the topics and groups it filters for"
+                "the account accessKey of this filter server may not subscribe at the broker: give it SUB on the \
+                 topics and groups it filters for"
             );
         }
     }

@@ -41,8 +41,8 @@ struct Upload {
 pub(crate) fn upload(state: &Arc<State>, command: &Command, answers: &mut Answers<'_>) {
     let id = command.id();
     if !state.config.allow_filter_uploads {
-        let remark = "consumers may not upload filters here: deploy the filter with `mqadmin filter deploy`, or start the nodes with \
-                      --allow-filter-uploads (for mqfiltersrv: allowFilterUploads=true)";
+        let remark = "consumers may not upload filters here: deploy the filter with `mqadmin filter deploy`, or start \
+                      the nodes with --allow-filter-uploads (for mqfiltersrv: allowFilterUploads=true)";
         return answers.refuse(id, response::SYSTEM_ERROR, remark);
     }
     let header: RegisterMessageFilterClassRequest<'_> = match command.header() {
@@ -218,7 +218,10 @@ async fn install_when_compiled(
     state.uploaded.notify_waiters();
     tracing::info!(%key, %class_name, hash = %info.hash, bytes = upload.body.len(), "filter in use");
     if hashes.len() > 1 {
-        tracing::warn!(%key, ?hashes, "members of the group use different filters: in clustering a message that one of them drops is lost to all");
+        tracing::warn!(
+            %key, ?hashes,
+            "members of the group use different filters: in clustering a message that one of them drops is lost to all"
+        );
     }
     Ok(())
 }

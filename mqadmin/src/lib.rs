@@ -1,8 +1,8 @@
 //! `mqadmin`: the administration tool, compatible with the commands and option letters of RocketMQ's `mqadmin`.
 //!
-//! A command consists of a `CommandSpec` (name, example), a clap `Args` struct with its options, and a function that returns a
-//! `Report`: tables for people, JSON for scripts. To read the code, begin with `cli/run.rs`, then read `syntax/command.rs`,
-//! `connection/context.rs` and `commands/nouns/topic.rs`.
+//! A command consists of a `CommandSpec` (name, example), a clap `Args` struct with its options, and a function that
+//! returns a `Report`: tables for people, JSON for scripts. To read the code, begin with `cli/run.rs`, then read
+//! `syntax/command.rs`, `connection/context.rs` and `commands/nouns/topic.rs`.
 //!
 //! Commands come in two styles: noun and verb (`topic create`), or *flat*, a single word as in RocketMQ
 //! (`updateTopic`).

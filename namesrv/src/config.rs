@@ -39,7 +39,8 @@ minimq_common::config! {
         scan_not_active_broker_interval: u64 = 10_000, "scanNotActiveBrokerInterval", range(10..=3_600_000);
         /// A broker that does not report for this long is removed, ms.
         broker_inactive_time: u32 = 120_000, "brokerInactiveTime", range(100..=86_400_000);
-        /// For this long after the last broker of a set has left, `mqadmin` reports that its commands do not reach the set, ms.
+        /// For this long after the last broker of a set has left, `mqadmin` reports that its commands do not reach the
+        /// set, ms.
         absent_broker_keep_time: u32 = 3_600_000, "absentBrokerKeepTime", mutable;
         /// Whether clients older than 4.9.4 get routes in standard JSON too. All known clients can read it.
         standard_json_for_all: bool = false, "standardJsonForAll", mutable;
@@ -90,7 +91,8 @@ minimq_common::config! {
 
         /// TLS on the port: disabled, permissive or enforcing.
         tls_mode: String = "permissive".into(), "tls.server.mode";
-        /// Whether to use a certificate that is generated at each start, instead of the files below. With tls.server.certPath the default is false.
+        /// Whether to use a certificate that is generated at each start, instead of the files below. With
+        /// tls.server.certPath the default is false.
         tls_test_mode: bool = true, "tls.test.mode.enable", derived(|c| c.tls_cert.is_none());
         /// Whether clients have to send a certificate: none, optional or require.
         tls_client_auth: String = "none".into(), "tls.server.need.client.auth";

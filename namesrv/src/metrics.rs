@@ -42,7 +42,8 @@ impl State {
             );
             let hangs = consensus.disk_full_problem().is_none() && consensus.has_missed_election();
             let hangs = hangs.then_some(
-                "the disk of this name server hangs, so the others have elected a master without it: check the volume of its controllerStorePath",
+                "the disk of this name server hangs, so the others have elected a master without it: check the volume \
+                 of its controllerStorePath",
             );
             problems.add(Impact::NotReady, ProblemKind::Disk, hangs);
             let is_joining = consensus.leader().is_some() && !consensus.is_voter();

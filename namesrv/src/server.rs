@@ -240,7 +240,8 @@ impl Running {
         let addr = self.local_addr();
         if self.state.access.is_none() && !addr.ip().is_loopback() {
             tracing::warn!(
-                "aclEnable=false: anyone who can connect to {addr} can register brokers, delete topics and change settings"
+                "aclEnable=false: anyone who can connect to {addr} can register brokers, delete topics and change \
+                 settings"
             );
         }
         if let Some(access) = &self.state.access

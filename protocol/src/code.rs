@@ -172,7 +172,8 @@ codes! {
         LOAD_FILTER = 31011, [ServersOnly], "F, our own: its broker gives it a deployed filter.";
         JUDGE_MESSAGES = 31012, [ServersOnly], "F, our own: its broker asks which messages a deployed filter keeps.";
         REPORT_MEMBER = 31020, [ServersOnly], "N, our own: a broker of a set is there.";
-        ELECT_MASTER = 31022, [Changes, Admin, Audited, ServedEarlyToSet, ToSelectedServer], "B N, our own: become master, to a slave; elect a master, to the leading name server.";
+        ELECT_MASTER = 31022, [Changes, Admin, Audited, ServedEarlyToSet, ToSelectedServer], "B N, our own: become \
+            master, to a slave; elect a master, to the leading name server.";
         AGREE = 31023, [ServersOnly], "N, our own: name servers agree among themselves.";
         HAND_OVER = 31024, [Admin, Audited, ServedEarlyToSet, ServersOnly], "B, our own: a slave asks its master for its place.";
         DEPLOY_FILTER = 31030, [Changes, Admin, Audited], "B, our own: stores a version of a filter.";
@@ -181,42 +182,50 @@ codes! {
         DETACH_FILTER = 31033, [Changes, Admin, Audited], "B, our own: ends that.";
         GET_DEPLOYED_FILTERS = 31034, [], "B, our own: versions and attachments of filters.";
         GET_FILTER_MODULE = 31035, [ServedEarlyToSet], "B, our own: the module of a version of a filter.";
-        DESCRIBE_FOR_SDK = 31040, [Traffic, ForSdks], "B, our own: a proxy asks about a topic or group for its client, and has it created.";
+        DESCRIBE_FOR_SDK = 31040, [Traffic, ForSdks], "B, our own: a proxy asks about a topic or group for its client, \
+            and has it created.";
         BEGIN_BACKUP = 31041, [Admin, Audited], "B, our own: the range of its log, and what a restore needs beside it.";
         READ_LOG = 31042, [Admin, ServedEarlyToSet], "B, our own: bytes of its log.";
         BACK_UP_USERS = 31043, [Admin, Audited], "B, our own: its file of users and policies, with the passwords.";
         FOLLOW_LOG = 31044, [Admin], "B, our own: the confirmed range of its log, for a standby.";
         CHECK_ACCESS = 31050, [], "B, our own: whether a user may do something, and by which rule.";
-        FORWARD_USER_CHANGE = 31051, [Audited, ServersOnly], "B, our own: a slave passes a client's change of users or policies to its master.";
+        FORWARD_USER_CHANGE = 31051, [Audited, ServersOnly], "B, our own: a slave passes a client's change of users or \
+            policies to its master.";
         COPY_USERS = 31052, [Changes, Audited], "B, our own: creates or updates many users in one change.";
         COPY_ACLS = 31053, [Changes, Audited], "B, our own: adds entries to the policies of many users in one change.";
         REPORT_PROXY = 31060, [ServersOnly], "N, our own: a proxy is there.";
         GET_PROXIES = 31061, [ToNameServer], "N, our own: the proxies that have reported.";
         INTRODUCE_CLIENT = 31062, [ServersOnly], "B F N, our own: a gateway names the client of this connection.";
-        SELECT_SERVER = 31063, [], "Gateway, our own: this connection is to lead to the server with that inner address.";
+        SELECT_SERVER = 31063, [], "Gateway, our own: this connection is to lead to the server with that inner \
+            address.";
         GET_TOPOLOGY = 31064, [ServersOnly], "N, our own: all brokers and filter servers, for gateways.";
         PURGE_TOPIC = 31070, [Changes, Admin, Audited, RemovesMessages], "B, our own: removes a topic's messages, or those before a time.";
         GET_ARCHIVE_STATUS = 31071, [], "B, our own: the state of its archive, and how far back topics reach.";
         VERIFY_ARCHIVE = 31072, [Admin, Audited], "B, our own: reads and checks some segments of its archive.";
         ADOPT_ARCHIVE = 31073, [Changes, Admin, Audited], "B, our own: becomes the owner of its archive.";
-        FIND_ARCHIVE_ORPHANS = 31074, [Changes, Admin, Audited], "B, our own: lists or removes objects of its archive that it does not use.";
+        FIND_ARCHIVE_ORPHANS = 31074, [Changes, Admin, Audited], "B, our own: lists or removes objects of its archive \
+            that it does not use.";
         RECOVER_EXPIRED_MESSAGES = 31075, [Changes, Admin, Audited], "B, our own: brings back expired messages that its archive still has.";
         PREVIEW_EXPIRY = 31080, [], "B, our own: what a change of a topic or a setting would let expire.";
         UPDATE_ACCOUNT_QUOTA = 31085, [Changes, Admin, Audited], "B, our own: changes the quotas of an account.";
         GET_QUOTAS = 31086, [], "B, our own: all quotas, and how they are used.";
         READ_CATALOG = 31100, [ToNameServer, LongPoll], "N, our own: a catalog or its changes, as a long poll.";
-        CHANGE_CATALOG = 31101, [ToSelectedServer], "N, our own: sets or removes entries of a catalog, if they still have their revisions.";
+        CHANGE_CATALOG = 31101, [ToSelectedServer], "N, our own: sets or removes entries of a catalog, if they still \
+            have their revisions.";
         STAGE_CATALOG = 31102, [ToSelectedServer], "N, our own: a step in which a new catalog is made.";
-        GET_CATALOG_STATUS = 31103, [ToNameServer], "N, our own: the size of a catalog, and what each broker set has applied.";
+        GET_CATALOG_STATUS = 31103, [ToNameServer], "N, our own: the size of a catalog, and what each broker set has \
+            applied.";
         GET_CATALOG_STANDING = 31110, [ServedEarly], "B, our own: how it stands to its cluster's catalog.";
         GET_SET_SETTINGS = 31111, [Admin, Audited, ServedEarly], "B, our own: its settings as entries of a catalog, with the passwords.";
         JOIN_CATALOG = 31112, [Admin, Audited], "B, our own: its set follows the catalog from now on.";
         COUNT_REMAINS = 31125, [], "B, our own: what would be lost without its set, or without some of its queues.";
-        GET_BROKER_FINGERPRINT = 31130, [], "B, our own: what tells it from other brokers with its name and address. Needs no account.";
+        GET_BROKER_FINGERPRINT = 31130, [], "B, our own: what tells it from other brokers with its name and address. \
+            Needs no account.";
         GET_GROUP_LAGS = 31140, [], "B, our own: the lag of groups as a count and a time, with their rates.";
         GET_TOPIC_USAGE = 31141, [], "B, our own: the messages, estimated bytes and rates of topics.";
         GET_CLIENTS = 31142, [], "B, our own: the connected clients, with their accounts and groups.";
-        POP_MESSAGE = 200050, [Traffic, ForSdks, LongPoll], "B: receives messages, which are then invisible for the group, as in 5.x.";
+        POP_MESSAGE = 200050, [Traffic, ForSdks, LongPoll], "B: receives messages, which are then invisible for the \
+            group, as in 5.x.";
         ACK_MESSAGE = 200051, [Traffic, ForSdks, Forwarded], "B: acknowledges a received message.";
         CHANGE_MESSAGE_INVISIBLETIME = 200053, [Traffic, ForSdks, Forwarded], "B: sets when a received message comes again.";
         BATCH_ACK_MESSAGE = 200151, [Traffic, ForSdks, Forwarded], "B: acknowledges several received messages.";

@@ -30,7 +30,8 @@ pub enum RefusalKind {
     NoSlave,
     /// The master has made the change, but its disk or its slaves did not confirm it in time.
     Unconfirmed,
-    /// The topic no longer takes messages in the queue that was chosen, or is being resized. Ask the name servers and try again.
+    /// The topic no longer takes messages in the queue that was chosen, or is being resized. Ask the name servers and
+    /// try again.
     StaleRoute,
     /// The message's type differs from the topic's attribute `message.type`.
     WrongMessageType,

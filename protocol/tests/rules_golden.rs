@@ -1,5 +1,5 @@
-//! Names, subscriptions, unique keys, delay levels, compression and signatures against values computed and requests signed
-//! by RocketMQ 4.9.8 and its clients.
+//! Names, subscriptions, unique keys, delay levels, compression and signatures against values computed and requests
+//! signed by RocketMQ 4.9.8 and its clients.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -25,7 +25,8 @@ use crate::timings::Timings;
     name = "mqproxy",
     version,
     after_help = "Example:\n  mqproxy -n 127.0.0.1:9876 --set grpcServerPort=8081\n\n\
-                  Keys come from the files of -c and -pc, then the environment (MINIMQ_GRPCSERVERPORT=…), then these options."
+                  Keys come from the files of -c and -pc, then the environment (MINIMQ_GRPCSERVERPORT=…), then these \
+                  options."
 )]
 struct Arguments {
     #[command(flatten)]

@@ -21,11 +21,13 @@ minimq_common::config! {
         bind_address: String = "0.0.0.0".into(), "bindAddress", important;
         /// Largest body of a message. Unless this is set, the proxy follows the brokers.
         max_message_size: usize = 4_194_304, "maxMessageSize", important, range(1..=16_000_000);
-        /// The cluster in which topics are created on first use. Default: DefaultCluster, or else the first one that allows it.
+        /// The cluster in which topics are created on first use. Default: DefaultCluster, or else the first one that
+        /// allows it.
         cluster_name: Option<String> = None, "rocketMQClusterName";
         /// The broker set to which the gateway leads RocketMQ's classic clients. Default: the only one.
         gateway_set: Option<String> = None, "gatewayBrokerName";
-        /// The HOST:PORT that those clients dial; a host alone gets grpcServerPort. Default: the value of the set's master.
+        /// The HOST:PORT that those clients dial; a host alone gets grpcServerPort. Default: the value of the set's
+        /// master.
         access_address: Option<String> = None, "remotingAccessAddr";
         /// Only false. The brokers check the signature of each client.
         acl_enable: bool = false, "aclEnable";

@@ -1,5 +1,5 @@
-//! The proxy. It serves the gRPC protocol of the RocketMQ 5.x SDKs and plain HTTP, and translates calls into requests to brokers
-//! in *remoting*, RocketMQ's original TCP protocol.
+//! The proxy. It serves the gRPC protocol of the RocketMQ 5.x SDKs and plain HTTP, and translates calls into requests
+//! to brokers in *remoting*, RocketMQ's original TCP protocol.
 //!
 //! Any proxy can serve any call. A proxy persists nothing, because receipt handles and transaction ids encode where a
 //! message is. It needs no credentials, because brokers verify each client's own signature.

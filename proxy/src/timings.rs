@@ -51,9 +51,11 @@ pub struct Timings {
     pub accept_backoff: Duration,
     /// The time for the first byte of a connection and its TLS handshake.
     pub handshake: Duration,
-    /// A connection is closed after this long without a call, and a client is forgotten. Both can take up to twice as long.
+    /// A connection is closed after this long without a call, and a client is forgotten. Both can take up to twice as
+    /// long.
     pub idle: Duration,
-    /// A client is remembered for this long after the end of a connection. The SDKs send a heartbeat at least every 30 s.
+    /// A client is remembered for this long after the end of a connection. The SDKs send a heartbeat at least every 30
+    /// s.
     pub linger: Duration,
     /// A silent connection gets a ping after this time, and has as long again to answer.
     pub ping: Duration,

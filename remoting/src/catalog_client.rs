@@ -376,7 +376,8 @@ impl CatalogClient {
         };
         if refusal.reason == Reason::Unsupported {
             refusal.remark = format!(
-                "the name server {address} keeps no catalog: start `minimq` with --catalog, or `mqnamesrv` (0.1.4 or later) with enableControllerInNamesrv=true"
+                "the name server {address} keeps no catalog: start `minimq` with --catalog, or `mqnamesrv` (0.1.4 or \
+                 later) with enableControllerInNamesrv=true"
             );
         }
         // This server may no longer lead.

@@ -39,7 +39,8 @@ pub enum CloseReason {
     /// A large frame began to arrive, but the memory limit for partly received frames, shared by all connections, had
     /// no room for it.
     #[error(
-        "no room for a frame of {frame_len} bytes: begun frames of all connections already hold the {limit} bytes they may"
+        "no room for a frame of {frame_len} bytes: begun frames of all connections already hold the {limit} bytes they \
+         may"
     )]
     NoRoom {
         /// Length the frame announced.

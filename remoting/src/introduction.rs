@@ -35,8 +35,8 @@ pub(crate) fn accept<S: Service>(service: &S, request: &Command, answers: &mut A
     // The client's TLS connection ends at the gateway, so only the gateway can verify its certificate. It sends
     // `CERTIFIED_FIELD` if it has done so.
     if connection.requires_certificate() && !request.ext.contains(CERTIFIED_FIELD) {
-        let remark = "this server verifies the certificates of its clients, so the proxy must too: give it tls.server.need.client.auth=require \
-                      and tls.server.authClient=true, and connect with TLS";
+        let remark = "this server verifies the certificates of its clients, so the proxy must too: give it \
+                      tls.server.need.client.auth=require and tls.server.authClient=true, and connect with TLS";
         return answers.refuse(request.id(), response::NO_PERMISSION, remark);
     }
     connection

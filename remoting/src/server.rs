@@ -400,7 +400,8 @@ pub fn listen(addr: SocketAddr) -> io::Result<TcpListener> {
 pub fn cannot_listen(addr: &impl std::fmt::Display, error: &io::Error) -> io::Error {
     let remedy = match error.kind() {
         io::ErrorKind::AddrInUse => {
-            "; another process uses this port: stop it, or choose another: --listen, key listenPort (grpcServerPort for a proxy), or --port of minimq"
+            "; another process uses this port: stop it, or choose another: --listen, key listenPort (grpcServerPort \
+             for a proxy), or --port of minimq"
         }
         io::ErrorKind::AddrNotAvailable => {
             "; this machine does not have that address: see bindAddress"

@@ -76,7 +76,8 @@ impl ClusterBuilder {
         let earlier_name_servers = name_servers::count_raft_members(folder);
         if self.name_servers < earlier_name_servers {
             return Err(failure(format!(
-                "{} has had {earlier_name_servers} name servers, and a catalog needs them all: start with --name-servers {earlier_name_servers}",
+                "{} has had {earlier_name_servers} name servers, and a catalog needs them all: start with \
+                 --name-servers {earlier_name_servers}",
                 folder.display()
             )));
         }
@@ -85,8 +86,8 @@ impl ClusterBuilder {
         let left_out = broker_name(self.brokers);
         if has_catalog && folder.join(&left_out).exists() {
             tracing::warn!(
-                "this start leaves out {left_out}, so commands that need all sets fail. Raise --brokers, or run `mqadmin broker retire {left_out}` \
-                 and then remove its store from {}",
+                "this start leaves out {left_out}, so commands that need all sets fail. Raise --brokers, or run \
+                 `mqadmin broker retire {left_out}` and then remove its store from {}",
                 folder.display()
             );
         }

@@ -104,8 +104,8 @@ impl Cluster {
 
     /// Starts a stopped role again, and returns when it accepts requests. Does nothing if the role is running.
     ///
-    /// * The start of a name server waits until the running brokers have registered there, and that of a filter server until its
-    ///   broker knows it. After 3 s it logs a warning and returns.
+    /// * The start of a name server waits until the running brokers have registered there, and that of a filter server
+    ///   until its broker knows it. After 3 s it logs a warning and returns.
     /// * A broker starts with the settings of the builder: what `updateBrokerConfig` changed is gone.
     /// * The other roles reconnect to a restarted broker by themselves, which takes some seconds. Until then routes
     ///   lack its filter servers, a master lacks its slaves, and brokers that elect their master may have none.
@@ -311,7 +311,8 @@ impl ClusterBuilder {
             .is_err()
         {
             tracing::warn!(
-                "name server {index} lacks brokers after {REGISTRATION_TIMEOUT:?}; `mqadmin cluster list` shows which it has"
+                "name server {index} lacks brokers after {REGISTRATION_TIMEOUT:?}; `mqadmin cluster list` shows which \
+                 it has"
             );
         }
         roles.name_servers[index].set_running(running);
@@ -368,7 +369,8 @@ impl ClusterBuilder {
             .is_err()
         {
             tracing::warn!(
-                "filter server {index} has not registered after {REGISTRATION_TIMEOUT:?}; it keeps trying to reach its broker"
+                "filter server {index} has not registered after {REGISTRATION_TIMEOUT:?}; it keeps trying to reach its \
+                 broker"
             );
         }
         roles.filter_servers[index].set_running(running);

@@ -125,7 +125,8 @@ impl Tour {
             )
         })?;
         Ok(format!(
-            "{EXTRA_MESSAGES} more messages while {FILTERED_GROUP} was away: lag {EXTRA_MESSAGES}; it came back, took the {} it wants: lag 0",
+            "{EXTRA_MESSAGES} more messages while {FILTERED_GROUP} was away: lag {EXTRA_MESSAGES}; it came back, took \
+             the {} it wants: lag 0",
             expected.len()
         ))
     }
@@ -168,7 +169,8 @@ impl Tour {
             format!("the broker counts {stored} messages")
         })?;
         Ok(format!(
-            "{stored} messages stored in {TOPIC}; for {FILTERED_GROUP} the filter servers looked at {received} and let {matched} through, {:.1} µs each",
+            "{stored} messages stored in {TOPIC}; for {FILTERED_GROUP} the filter servers looked at {received} and let \
+             {matched} through, {:.1} µs each",
             median as f64 / 1000.0
         ))
     }

@@ -213,6 +213,7 @@ impl Tour {
         check(checked.all().contains(&"left open".to_owned()), || {
             "the broker never asked about the open one".to_owned()
         })?;
-        Ok("one committed and delivered, one rolled back and not; the broker asked about a third left open, then delivered it".to_owned())
+        Ok("one committed and delivered, one rolled back and not; the broker asked about a third left open, then \
+            delivered it".to_owned())
     }
 }

@@ -1,5 +1,5 @@
-//! `minimq demo failover`: three brokers elect a master, which is killed while an application sends. All messages that were
-//! acknowledged are there afterwards.
+//! `minimq demo failover`: three brokers elect a master, which is killed while an application sends. All messages that
+//! were acknowledged are there afterwards.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};

@@ -78,7 +78,8 @@ impl Tour {
             counts.push(seen.len());
         }
         Ok(format!(
-            "two members of one group with a filter each: one got {} messages (every third), the other {} (price at most 100)",
+            "two members of one group with a filter each: one got {} messages (every third), the other {} (price at \
+             most 100)",
             counts.first().unwrap_or(&0),
             counts.last().unwrap_or(&0)
         ))

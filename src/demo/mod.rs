@@ -113,7 +113,8 @@ pub(crate) async fn run() -> Result<bool, String> {
     report.print(
         "deployed",
         &tour.deployed_filter().await,
-        "mqadmin filter deploy affordable filtersrv/examples/limit.wat; mqadmin filter attach affordable -g demo-bargains -t Demo --param limit=20",
+        "mqadmin filter deploy affordable filtersrv/examples/limit.wat; mqadmin filter attach affordable -g \
+         demo-bargains -t Demo --param limit=20",
     );
     report.print(
         "SQL filter",

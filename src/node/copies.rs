@@ -66,8 +66,8 @@ impl<'s> CopiesAdjuster<'s> {
                      `mqadmin cleanBrokerMetadata --brokerName {set} -b {id}`. Otherwise list all machines"
                 ),
             },
-            None => "no name server of this node's list leads. To shrink the set, stop the nodes that --peers leaves out. \
-                     Otherwise list all machines".to_owned(),
+            None => "no name server of this node's list leads. To shrink the set, stop the nodes that --peers leaves \
+                     out. Otherwise list all machines".to_owned(),
         };
         let reason = format!("{set} still needs {copies} copies of each message, because {cause}");
         Err(Problem::new(

@@ -92,23 +92,26 @@ impl NodeRecord {
         let folder = folder.display();
         if self.set != topology.set {
             return Err(format!(
-                "{folder} belongs to the broker set {}, but these options make this node a member of {}: give it its earlier --peers and --join, or \
-                 an empty folder. If the first machine of its set has a new name, add --set brokerName={0} on all of them",
+                "{folder} belongs to the broker set {}, but these options make this node a member of {}: give it its \
+                 earlier --peers and --join, or an empty folder. If the first machine of its set has a new name, add \
+                 --set brokerName={0} on all of them",
                 self.set, topology.set
             ));
         }
         if self.slot != topology.slot {
             return Err(format!(
-                "{folder} belongs to machine number {} in --peers, but this one is number {} now: keep the order of the list, and add machines at its end. \
-                 If the list is unchanged, check which names DNS and /etc/hosts give this machine. If this node has never been ready, remove the folder instead",
+                "{folder} belongs to machine number {} in --peers, but this one is number {} now: keep the order of \
+                 the list, and add machines at its end. If the list is unchanged, check which names DNS and /etc/hosts \
+                 give this machine. If this node has never been ready, remove the folder instead",
                 self.slot + 1,
                 topology.slot + 1
             ));
         }
         if self.copies > topology.peers.len() {
             return Err(format!(
-                "{folder} belongs to a set that keeps {} copies of each message, and this --peers is too short for that: list all machines, even \
-                 those that are down. To shrink the set, see \"Shrink\" in docs/reference/nodes.md. If the folder has no messages yet, remove it",
+                "{folder} belongs to a set that keeps {} copies of each message, and this --peers is too short for \
+                 that: list all machines, even those that are down. To shrink the set, see \"Shrink\" in \
+                 docs/reference/nodes.md. If the folder has no messages yet, remove it",
                 self.copies
             ));
         }
@@ -158,8 +161,8 @@ impl NodeFolder {
             && let Some(archive) = folder.local_archive()
         {
             return Err(format!(
-                "{} has archived messages, which the other nodes could not read. Copy it to S3 or to a shared folder, and name that place on all \
-                 nodes with --set archiveLocation=…",
+                "{} has archived messages, which the other nodes could not read. Copy it to S3 or to a shared folder, \
+                 and name that place on all nodes with --set archiveLocation=…",
                 archive.display()
             ));
         }
@@ -243,8 +246,8 @@ fn first_record(folder: &Path, topology: &NodeTopology) -> Result<NodeRecord, St
         || name_servers::count_raft_members(folder) > 1
     {
         return Err(format!(
-            "{} has the files of other servers than one member of {}. Only the folder of a plain `minimq` can become a node: start with an empty \
-             folder, and restore a backup into it",
+            "{} has the files of other servers than one member of {}. Only the folder of a plain `minimq` can become a \
+             node: start with an empty folder, and restore a backup into it",
             folder.display(),
             topology.set
         ));
@@ -252,7 +255,8 @@ fn first_record(folder: &Path, topology: &NodeTopology) -> Result<NodeRecord, St
     let has_messages = !stores.is_empty();
     if has_messages && topology.slot != 0 {
         return Err(format!(
-            "{} has messages, so this machine must be the first one in --peers: change the order on all machines, or choose an empty folder with --data",
+            "{} has messages, so this machine must be the first one in --peers: change the order on all machines, or \
+             choose an empty folder with --data",
             folder.display()
         ));
     }

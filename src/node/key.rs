@@ -22,9 +22,11 @@ use super::files::{Readers, WriteError, replace_file};
 pub(super) const ADMIN: &str = "admin";
 const VERSION: &str = "1";
 const MAX_FILE_BYTES: u64 = 64 << 10;
-const FILE_HEADER: &str = "# The key of a mini-MQ cluster. Whoever has it may do everything, so keep it on the nodes and in a safe place.\n";
+const FILE_HEADER: &str = "# The key of a mini-MQ cluster. Whoever has it may do everything, so keep it on the nodes \
+    and in a safe place.\n";
 
-/// The steps of a rotation, in their order. After each one, copy the file to all machines, and restart the nodes one by one.
+/// The steps of a rotation, in their order. After each one, copy the file to all machines, and restart the nodes one by
+/// one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum RotationStep {
     /// Add a new key, which nodes accept but do not use yet.
@@ -307,14 +309,16 @@ pub(super) fn create(path: &Path) -> Result<String, KeyError> {
     Ok(format!(
         "{path} {key_file_status}. Copy it to each machine of the cluster, and to no client.\n\
          {authorities} is the certificate of its CA. Give it to mqadmin and to applications.\n\
-         {admin} {admin_file_status} of the user {ADMIN}. Give it to mqadmin. A cluster that has users already keeps their passwords.\n\
-         Then run this on each machine, with the names of yours:\n  minimq node --peers mq1,mq2,mq3 --key {path}"
+         {admin} {admin_file_status} of the user {ADMIN}. Give it to mqadmin. A cluster that has users already keeps \
+         their passwords.\nThen run this on each machine, with the names of yours:\n  minimq node --peers mq1,mq2,mq3 \
+         --key {path}"
     ))
 }
 
 /// Returns what to tell the user.
 pub(super) fn rotate(path: &Path, step: RotationStep) -> Result<String, KeyError> {
-    const RESTART: &str = "Copy the key to each machine, and restart the nodes one by one, each when the one before is ready.";
+    const RESTART: &str = "Copy the key to each machine, and restart the nodes one by one, each when the one before is \
+        ready.";
     let ClusterKey {
         admin_password,
         active,

@@ -18,8 +18,8 @@ use crate::key_values::parse_key_value;
 #[command(
     args_conflicts_with_subcommands = true,
     subcommand_negates_reqs = true,
-    after_help = "Example:\n  minimq node key cluster.key                          # once; copy the file to each machine\n  \
-                  minimq node --peers mq1,mq2,mq3 --key cluster.key    # the same line on each machine"
+    after_help = "Example:\n  minimq node key cluster.key                          # once; copy the file to each \
+                  machine\n  minimq node --peers mq1,mq2,mq3 --key cluster.key    # the same line on each machine"
 )]
 pub(crate) struct NodeCommand {
     #[command(subcommand)]
@@ -43,7 +43,8 @@ pub(super) enum NodeAction {
 #[derive(Debug, Args)]
 #[group(id = "node options")]
 pub(super) struct Options {
-    /// The machines that keep copies of the same messages, this one included. Give all of them the same list, and add new ones at its end.
+    /// The machines that keep copies of the same messages, this one included. Give all of them the same list, and add
+    /// new ones at its end.
     #[arg(long, value_name = "HOST[:PORT],…", required = true, num_args = 1..)]
     pub(super) peers: Vec<PeerList>,
     /// The cluster's key, from `minimq node key FILE`.
@@ -52,7 +53,8 @@ pub(super) struct Options {
     /// Run without a key, and so without users and TLS. Anyone who can connect may do everything.
     #[arg(long)]
     pub(super) insecure: bool,
-    /// Make the machines of --peers a further broker set of a cluster. The value is the --peers of that cluster's first set.
+    /// Make the machines of --peers a further broker set of a cluster. The value is the --peers of that cluster's first
+    /// set.
     #[arg(long, value_name = "HOST[:PORT],…", num_args = 1..)]
     pub(super) join: Vec<PeerList>,
     /// Folder for this node's files.
@@ -61,8 +63,8 @@ pub(super) struct Options {
     /// Address to listen on. Default: all addresses, or loopback if all peers are on loopback.
     #[arg(long, value_name = "ADDRESS")]
     pub(super) host: Option<IpAddr>,
-    /// Port of the name server, also at each peer that has no port in the list. The other roles use ports up to 19 above it. Default: 9876,
-    /// with 10909 to 10920 for broker and filter server, and 8081 for the proxy.
+    /// Port of the name server, also at each peer that has no port in the list. The other roles use ports up to 19
+    /// above it. Default: 9876, with 10909 to 10920 for broker and filter server, and 8081 for the proxy.
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=i64::from(MAX_PORT)))]
     pub(super) port: Option<u16>,
     /// Cluster file with topics, groups, filters and users. It is applied before the node is ready.
@@ -77,11 +79,12 @@ pub(super) struct Options {
     /// With 0, the node runs no filters.
     #[arg(long, value_name = "N", default_value_t = filter_servers::DEFAULT_COUNT, value_parser = clap::value_parser!(u8).range(0..=1))]
     pub(super) filter_servers: u8,
-    /// The address at which RocketMQ's classic clients reach the proxy's port, such as a balancer or a mapped port. Give all nodes of a set
-    /// the same one. Its host becomes a name in the certificate.
+    /// The address at which RocketMQ's classic clients reach the proxy's port, such as a balancer or a mapped port.
+    /// Give all nodes of a set the same one. Its host becomes a name in the certificate.
     #[arg(long, value_name = "HOST:PORT", conflicts_with = "no_proxy")]
     pub(super) advertise: Option<AccessAddress>,
-    /// A further name for this node's certificate, by which SDKs reach its proxy: that of a balancer, for instance. The option can be repeated.
+    /// A further name for this node's certificate, by which SDKs reach its proxy: that of a balancer, for instance. The
+    /// option can be repeated.
     #[arg(long = "cert-name", value_name = "NAME", requires = "key")]
     pub(super) cert_names: Vec<String>,
     /// Certificate chain of the proxy, PEM, for SDKs that trust only the system's CAs. Default: the node's own.
@@ -103,8 +106,8 @@ impl Options {
     pub(super) fn check(&self) -> Result<(), String> {
         if self.key.is_none() && !self.insecure {
             return Err(
-                "a node needs the cluster's key: create it once with `minimq node key cluster.key`, copy that file to each machine, and add \
-                 --key cluster.key. To run without users and TLS, add --insecure"
+                "a node needs the cluster's key: create it once with `minimq node key cluster.key`, copy that file to \
+                 each machine, and add --key cluster.key. To run without users and TLS, add --insecure"
                     .to_owned(),
             );
         }

@@ -177,7 +177,8 @@ impl<'s> PeerChecker<'s> {
         let name = peer.name();
         match problem {
             PeerProblem::Unreachable => format!(
-                "waiting for {name}, which does not answer on port {}: start its node, or check its name, --port and the firewall",
+                "waiting for {name}, which does not answer on port {}: start its node, or check its name, --port and \
+                 the firewall",
                 peer.port
             ),
             PeerProblem::DifferentKey => {
@@ -209,7 +210,8 @@ impl<'s> PeerChecker<'s> {
                 "the clock of {name} is more than {MAX_CLOCK_SKEW_S} s behind this one: {CLOCKS}"
             ),
             PeerProblem::Refuses(remark) => format!(
-                "{name} refuses this node: give all nodes the same --key, and the same --peers in the same order. It says: {remark}"
+                "{name} refuses this node: give all nodes the same --key, and the same --peers in the same order. It \
+                 says: {remark}"
             ),
         }
     }

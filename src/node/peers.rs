@@ -317,14 +317,14 @@ fn local_slot(
                 candidates().find(|slot| is_dns_name(*slot) && is_on_loopback(*slot)) =>
         {
             NoSlot::Misconfigured(format!(
-                "{} on this machine, so a node that listens only on {host} could not reach itself. Give that name the address {host} in \
-                 /etc/hosts, or leave out --host",
+                "{} on this machine, so a node that listens only on {host} could not reach itself. Give that name the \
+                 address {host} in /etc/hosts, or leave out --host",
                 describe(&[slot])
             ))
         }
         [] if candidates().any(is_dns_name) => NoSlot::AwaitsDns(format!(
-            "waiting for an address of this machine{options_hint} among the names in --peers: {}. DNS may be behind. If this lasts, correct the \
-             list, DNS or /etc/hosts",
+            "waiting for an address of this machine{options_hint} among the names in --peers: {}. DNS may be behind. \
+             If this lasts, correct the list, DNS or /etc/hosts",
             describe(&all)
         )),
         [] => NoSlot::Misconfigured(format!(
@@ -339,12 +339,14 @@ fn local_slot(
                 && addresses[a] == addresses[b] =>
         {
             NoSlot::AwaitsDns(format!(
-                "waiting until only one name in --peers is this machine: {}. DNS may be behind. If this lasts, correct the list, DNS or /etc/hosts",
+                "waiting until only one name in --peers is this machine: {}. DNS may be behind. If this lasts, correct \
+                 the list, DNS or /etc/hosts",
                 describe(&local_slots)
             ))
         }
         _ => NoSlot::Misconfigured(format!(
-            "{} are all on this machine ({}): say which one this node is, with --host ADDRESS or --port PORT, or correct /etc/hosts",
+            "{} are all on this machine ({}): say which one this node is, with --host ADDRESS or --port PORT, or \
+             correct /etc/hosts",
             names(local_slots.iter().map(|slot| &peers[*slot])),
             describe(&local_slots)
         )),

@@ -161,7 +161,8 @@ impl<'s> ReadinessMonitor<'s> {
         let auto_create_topic =
             Some(AUTO_CREATE_TOPIC).filter(|topic| running.broker.topics.contains(topic));
         (!name_server.routes_to(&config.broker.broker_cluster_name, set, auto_create_topic)).then(|| {
-            format!("this node's name server has no route to {set} yet: if that lasts, check that the master reaches its port")
+            format!("this node's name server has no route to {set} yet: if that lasts, check that the master reaches \
+                     its port")
         })
     }
 

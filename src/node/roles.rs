@@ -45,8 +45,8 @@ pub(super) fn check_ports(options: &Options, topology: &NodeTopology) -> Result<
         let address = SocketAddr::new(topology.listen, port);
         if is_needed && let Err(error) = TcpListener::bind(address) {
             return Err(format!(
-                "cannot listen on {address} for the {role}: {error}. If no node runs here already, stop the program that has this port, or give \
-                 all nodes other ports with --port"
+                "cannot listen on {address} for the {role}: {error}. If no node runs here already, stop the program \
+                 that has this port, or give all nodes other ports with --port"
             ));
         }
     }

@@ -149,7 +149,8 @@ impl Settings<'_> {
     /// keys.
     pub(super) fn load_broker_config(&self) -> Result<Config<BrokerConfig>, String> {
         if self.key.is_some() && self.options.setting("tls.server.mode") == Some("disabled") {
-            return Err("--set tls.server.mode=disabled: nodes with a key reach each other over TLS. Use permissive, or --insecure".to_owned());
+            return Err("--set tls.server.mode=disabled: nodes with a key reach each other over TLS. Use permissive, or \
+                        --insecure".to_owned());
         }
         let mut user = Sources::default().with_environment();
         for (key, value) in self.options.settings() {

@@ -23,7 +23,8 @@ impl SlowStartGuard {
         tokio::task::spawn_blocking(move || {
             if ticks.next().is_some() {
                 ready::announce(format_args!(
-                    "not ready: this node is still opening {}. A long log takes time after a crash; otherwise check whether that disk hangs",
+                    "not ready: this node is still opening {}. A long log takes time after a crash; otherwise check \
+                     whether that disk hangs",
                     data_folder.display()
                 ));
             }

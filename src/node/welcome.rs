@@ -42,7 +42,8 @@ pub(super) fn announce_start(settings: &Settings<'_>) {
     if settings.key.is_none() && !topology.listen.is_loopback() {
         let local = topology.local_peer();
         eprintln!(
-            "warning: with --insecure, whoever reaches the port {} or {} of this machine can use and administer the cluster",
+            "warning: with --insecure, whoever reaches the port {} or {} of this machine can use and administer the \
+             cluster",
             local.port,
             local.ports().broker(0)
         );
@@ -100,11 +101,10 @@ pub(super) fn announce_ready(settings: &Settings<'_>, console: Option<&Console>,
             let (admin, authorities) = (admin.display(), authorities.display());
             _ = write!(
                 text,
-                "Set up mqadmin with the two files that `minimq node key` has written beside the key. The console takes the same user, {ADMIN}:\n  \
-                 mqadmin context add minimq -n '{name_servers}' --credentials {admin} --tls-ca {authorities}\n  \
-                 mqadmin context use minimq\n\
-                 Give an application {authorities}, and a user of its own:\n  \
-                 mqadmin user create shop -p PASSWORD\n  \
+                "Set up mqadmin with the two files that `minimq node key` has written beside the key. The console \
+                 takes the same user, {ADMIN}:\n  mqadmin context add minimq -n '{name_servers}' --credentials {admin} \
+                 --tls-ca {authorities}\n  mqadmin context use minimq\n\
+                 Give an application {authorities}, and a user of its own:\n  mqadmin user create shop -p PASSWORD\n  \
                  mqadmin user grant shop Pub,Sub Topic:Orders Group:shop"
             );
         }

@@ -35,8 +35,8 @@ pub struct Source {
     pub imports: Vec<String>,
 }
 
-/// The files of a crate, or of one of its folders. The root (`lib.rs`, `main.rs` or the folder's `mod.rs`) is left out: it lies above
-/// all modules, so it may import any of them, and none may import from it.
+/// The files of a crate, or of one of its folders. The root (`lib.rs`, `main.rs` or the folder's `mod.rs`) is left out:
+/// it lies above all modules, so it may import any of them, and none may import from it.
 pub struct SourceTree {
     sources: Vec<Source>,
 }
@@ -90,7 +90,8 @@ impl SourceTree {
         });
     }
 
-    /// Fails unless `order` lists exactly the files, so that none shares the level of its folder. A `tests.rs` is part of its parent.
+    /// Fails unless `order` lists exactly the files, so that none shares the level of its folder. A `tests.rs` is part
+    /// of its parent.
     #[track_caller]
     pub fn assert_each_file_is_in(&self, order: Order) {
         let modules: Vec<&str> = self

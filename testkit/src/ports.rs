@@ -62,7 +62,8 @@ pub fn for_broker() -> u16 {
     free(4) + 2
 }
 
-/// An address that refuses connections. The port of a closed listener would not do: another test's server may get it next.
+/// An address that refuses connections. The port of a closed listener would not do: another test's server may get it
+/// next.
 pub fn unused_address() -> SocketAddr {
     ([127, 0, 0, 1], free(1)).into()
 }

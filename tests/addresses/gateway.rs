@@ -21,7 +21,8 @@ async fn take(delivered: &mut UnboundedReceiver<Delivery>, count: usize) -> Vec<
     bodies
 }
 
-/// Uses every kind of producer and consumer. Needs the empty topics `Steps`, `Payments` and `Questions`, and quick transaction checks.
+/// Uses every kind of producer and consumer. Needs the empty topics `Steps`, `Payments` and `Questions`, and quick
+/// transaction checks.
 pub(crate) async fn use_everything(client: &Client) {
     let producer = client
         .producer("p")

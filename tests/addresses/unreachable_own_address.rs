@@ -19,7 +19,8 @@ fn catalog_cluster_file_slaves_and_console_need_no_advertised_address() {
     )
     .unwrap();
     let line = format!(
-        "--port {base} --data data --replicas 2 --catalog --apply cluster.yml --set brokerIP1={OUTSIDE} --set mappedFileSizeCommitLog=8388608"
+        "--port {base} --data data --replicas 2 --catalog --apply cluster.yml --set brokerIP1={OUTSIDE} --set \
+         mappedFileSizeCommitLog=8388608"
     );
     let mut command = Command::new(env!("CARGO_BIN_EXE_minimq"));
     command.args(line.split(' ')).current_dir(folder.path());

@@ -45,7 +45,11 @@ fn changes_are_made_once_and_reach_a_set_that_is_down() {
     }
     send_one(&cluster, "Old", "broker-b");
     cluster.write("all.wat", KEEP_ALL);
-    cluster.write("cluster.yaml", "topics: {Filed: {queues: 3}, Weighted: {attributes: {dedup.window: 60}}}\ngroups: {filed: {retryMaxTimes: 4}}");
+    cluster.write(
+        "cluster.yaml",
+        "topics: {Filed: {queues: 3}, Weighted: {attributes: {dedup.window: 60}}}\ngroups: {filed: {retryMaxTimes: \
+         4}}",
+    );
     cluster.write(
         "shorter.yaml",
         "topics: {Lone: {sets: [broker-a], attributes: {reserve.time: 1}}}",

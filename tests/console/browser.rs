@@ -1,5 +1,6 @@
-//! The pages in Chromium, driven by ChromeDriver: `cargo test --workspace --test programs console:: -- --ignored`. Debian has both in
-//! `chromium` and `chromium-driver`. With `MINIMQ_SCREENSHOTS=DIR` a screenshot of every page is saved there.
+//! The pages in Chromium, driven by ChromeDriver: `cargo test --workspace --test programs console:: --
+//! --ignored`. Debian has both in `chromium` and `chromium-driver`. With `MINIMQ_SCREENSHOTS=DIR` a screenshot of every
+//! page is saved there.
 
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -105,7 +106,8 @@ impl Browser {
         let begin = Instant::now();
         let answer = loop {
             let answer = ask(&self.address, &request, &[], &text).await;
-            // The driver gives up on a command when pages that reload themselves interrupt it. Keys are never pressed twice.
+            // The driver gives up on a command when pages that reload themselves interrupt it. Keys are never pressed
+            // twice.
             let is_interrupted = answer.status != 200
                 && INTERRUPTIONS
                     .iter()
@@ -149,7 +151,8 @@ impl Browser {
             .await;
     }
 
-    /// Types into the field that gets the focus by itself. That happens when the page is drawn, which may be after it has its text.
+    /// Types into the field that gets the focus by itself. That happens when the page is drawn, which may be after it
+    /// has its text.
     async fn fill(&self, text: &str) {
         let has_focus = "return document.activeElement.matches('input, textarea')";
         WAIT.until_async("a field has the focus", async || {
@@ -176,7 +179,8 @@ impl Browser {
         panic!("the Tab key does not lead to {css}: {}", self.text().await);
     }
 
-    /// Checks that the Tab key reaches every link, button and field from top to bottom, and that each visibly has the focus.
+    /// Checks that the Tab key reaches every link, button and field from top to bottom, and that each visibly has the
+    /// focus.
     async fn walk(&self, name: &str) {
         let count = self.script(WATCH_FOCUS).await.as_u64().unwrap() as usize;
         self.keys(&TAB.repeat(count - 1)).await;
@@ -224,8 +228,8 @@ impl Browser {
         );
     }
 
-    /// Checks the page: no foreign script has run, the browser has logged no error, nothing is wider than the window, and no list is
-    /// too long.
+    /// Checks the page: no foreign script has run, the browser has logged no error, nothing is wider than the window,
+    /// and no list is too long.
     async fn look(&self, name: &str) {
         let title = self.script("return document.title").await;
         assert!(
@@ -244,7 +248,8 @@ impl Browser {
         let wide =
             "return document.documentElement.scrollWidth - document.documentElement.clientWidth";
         assert_eq!(self.script(wide).await, json!(0), "{name} is too wide");
-        let rows = "return Math.max(0, ...[...document.querySelectorAll('tbody, ul')].map(list => list.children.length))";
+        let rows = "return Math.max(0, ...[...document.querySelectorAll('tbody, ul')].map(list => \
+                    list.children.length))";
         let rows = self.script(rows).await.as_u64().unwrap();
         assert!(rows <= MOST_ROWS, "{name} has {rows} rows");
         if let Ok(folder) = std::env::var("MINIMQ_SCREENSHOTS") {
@@ -255,7 +260,8 @@ impl Browser {
         }
     }
 
-    /// Checks pages, given by name and address, in wide and narrow windows, light and dark colours, and with the Tab key.
+    /// Checks pages, given by name and address, in wide and narrow windows, light and dark colours, and with the Tab
+    /// key.
     pub(super) async fn look_at(&self, pages: &[(&str, &str)]) {
         for (kind, width, scheme, walks) in [
             ("wide", 1280, "light", true),
@@ -271,7 +277,8 @@ impl Browser {
                 let name = format!("{name}-{kind}");
                 self.go(target).await;
                 // While the diagnosis runs, the page reloads itself.
-                let is_still = "return document.readyState == 'complete' && !document.querySelector('meta[http-equiv]')";
+                let is_still = "return document.readyState == 'complete' && \
+                                !document.querySelector('meta[http-equiv]')";
                 WAIT.until_async(&name, async || self.script(is_still).await == json!(true))
                     .await;
                 self.look(&name).await;

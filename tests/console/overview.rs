@@ -114,7 +114,8 @@ async fn a_stopped_broker_is_missed_and_leaves_a_gap_in_the_plots() {
     console.says("/", "Lag of all groups, peak 3").await;
     cluster.stop_role(Role::Broker(0)).await.unwrap();
     for text in [
-        "The cluster has problems. 1 of 2 brokers runs. Sends to broker-a are refused: no master answers. Sends to broker-b work.",
+        "The cluster has problems. 1 of 2 brokers runs. Sends to broker-a are refused: no master answers. Sends to \
+         broker-b work.",
         &format!("broker-a – {} MISSING", cluster.brokers()[0]),
         "Lag unknown Dead letters unknown Timed messages unknown",
         "The lag is unknown",

@@ -170,7 +170,8 @@ async fn an_id_with_a_foreign_address_makes_no_connection() {
     assert!(called.is_err(), "the console connected to it");
 }
 
-/// Registers a broker that does not run, with this topic. Returns its address, and the connection that keeps it registered.
+/// Registers a broker that does not run, with this topic. Returns its address, and the connection that keeps it
+/// registered.
 pub(crate) async fn away(cluster: &Cluster, topic: &str) -> (String, minimq_remoting::Client) {
     let addr = format!("127.0.0.1:{}", ports::free(1));
     let header = RegisterBrokerRequest {

@@ -16,7 +16,8 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 /// The same for work that takes long on a busy machine: a step of a browser, or the diagnosis of a thousand groups.
 pub(crate) const LONG_PATIENCE: Duration = Duration::from_secs(300);
 /// Text that would run a script if a page did not escape it.
-pub(crate) const HOSTILE: &str = "\"'></title></textarea><script>document.title='taken'</script><img src=x onerror=\"document.title='taken'\">";
+pub(crate) const HOSTILE: &str = "\"'></title></textarea><script>document.title='taken'</script><img src=x \
+    onerror=\"document.title='taken'\">";
 
 /// The program `mqadmin console`.
 pub(crate) struct Console {
@@ -69,9 +70,9 @@ pub(crate) fn tool(name_server: &str) -> Command {
 }
 
 impl Console {
-    /// A console for the [`crowd`]. It has one thread, which decodes the progress of a thousand groups for each sample. Without
-    /// optimisation that takes seconds on a busy machine, and the usual 3 s of another request would pass with its answer unread.
-    /// With a sample every second, that thread would have little time left for pages.
+    /// A console for the [`crowd`]. It has one thread, which decodes the progress of a thousand groups for each sample.
+    /// Without optimisation that takes seconds on a busy machine, and the usual 3 s of another request would pass with
+    /// its answer unread. With a sample every second, that thread would have little time left for pages.
     pub(crate) fn for_crowd(name_server: &str) -> Self {
         Self::sampling_every(10, name_server, &["--timeout", "60"])
     }
@@ -141,8 +142,8 @@ impl Console {
         assert!(found.await.is_some(), "{target} lacks {text}: {shown}");
     }
 
-    /// Waits until a diagnosis has this text. The console keeps a result for a minute, so one that lacks the text, or that has
-    /// failed, is repeated.
+    /// Waits until a diagnosis has this text. The console keeps a result for a minute, so one that lacks the text, or
+    /// that has failed, is repeated.
     pub(crate) async fn diagnosed(&self, text: &str) {
         let mut page = String::new();
         let found = Within(LONG_PATIENCE).attempt_async(async || {
@@ -208,7 +209,8 @@ pub(crate) async fn ask(
         .write_all(format!("{text}\r\n{body}").as_bytes())
         .await
         .unwrap();
-    // The connection may stay open, because child processes of the server inherit it. So the length tells where the answer ends.
+    // The connection may stay open, because child processes of the server inherit it. So the length tells where the
+    // answer ends.
     let mut answer = Vec::new();
     let (head, body) = loop {
         let read = tokio::time::timeout(LONG_PATIENCE, stream.read_buf(&mut answer)).await;
@@ -228,8 +230,8 @@ pub(crate) async fn ask(
     Answer { status, head, body }
 }
 
-/// A cluster with a thousand topics and groups, but no consumers. Each group consumes a topic of its own and `Everything`; the group
-/// `everybody` consumes all topics.
+/// A cluster with a thousand topics and groups, but no consumers. Each group consumes a topic of its own and
+/// `Everything`; the group `everybody` consumes all topics.
 pub(crate) async fn crowd() -> Cluster {
     let cluster = crate::cluster_builder()
         .filter_servers(0)
@@ -268,8 +270,8 @@ pub(crate) async fn crowd() -> Cluster {
     cluster
 }
 
-/// A cluster of two brokers. The group `billing` consumes Orders; `shipping` has no members and a lag; `audit` fails to consume
-/// Returns; `picky` has uploaded a filter that keeps every third order above ten.
+/// A cluster of two brokers. The group `billing` consumes Orders; `shipping` has no members and a lag; `audit` fails to
+/// consume Returns; `picky` has uploaded a filter that keeps every third order above ten.
 pub(crate) struct Scene {
     pub(crate) cluster: Cluster,
     pub(crate) client: Client,

@@ -61,8 +61,8 @@ pub(crate) async fn send(client: &Client, topic: &str, numbers: std::ops::Range<
     }
 }
 
-/// Waits until the route of a topic contains exactly these filter servers. The error shows what other filter servers report about
-/// themselves.
+/// Waits until the route of a topic contains exactly these filter servers. The error shows what other filter servers
+/// report about themselves.
 pub(crate) async fn wait_for_route(client: &Client, topic: &str, wanted: &[&str]) {
     let begin = Instant::now();
     let mut wanted = wanted.to_vec();

@@ -1,5 +1,5 @@
-//! The program `mqfiltersrv`: it starts with the supplied configuration file, announces when it is ready, reports its filters, unregisters
-//! before it ends, and logs if its account lacks a permission.
+//! The program `mqfiltersrv`: it starts with the supplied configuration file, announces when it is ready, reports its
+//! filters, unregisters before it ends, and logs if its account lacks a permission.
 
 use std::time::Duration;
 

@@ -8,7 +8,8 @@ use serde_json::json;
 
 use super::support::{Lab, WAIT, bare, finish, runtime, tool};
 
-const RULES: &str = "globalWhiteRemoteAddresses: []\naccounts:\n- accessKey: adminkey\n  secretKey: admin-secret-1\n  admin: true\n";
+const RULES: &str = "globalWhiteRemoteAddresses: []\naccounts:\n- accessKey: adminkey\n  secretKey: admin-secret-1\n  \
+    admin: true\n";
 
 /// A broker that asks for signatures, and the folder its rules are in.
 pub(crate) fn guarded() -> (Lab, tempfile::TempDir) {
@@ -101,12 +102,15 @@ fn accounts_are_made_listed_and_deleted() {
         run.out
     };
     let made = ok(
-        "updateAclConfig -b broker-a -a AdmUserAK -s admsecret123 -w 10.0.0.* -i DENY -u SUB -t topicA=DENY,topicD=SUB -g groupD=DENY -m false",
+        "updateAclConfig -b broker-a -a AdmUserAK -s admsecret123 -w 10.0.0.* -i DENY -u SUB -t topicA=DENY,topicD=SUB \
+         -g groupD=DENY -m false",
     );
     assert_eq!(
         made,
         format!(
-            "create or update plain access config to {broker} success.\nPlainAccessConfig [accessKey=AdmUserAK, whiteRemoteAddress=10.0.0.*, defaultTopicPerm=DENY, defaultGroupPerm=SUB, topicPerms=[topicA=DENY,topicD=SUB], groupPerms=[groupD=DENY], admin=false]\n"
+            "create or update plain access config to {broker} success.\n\
+             PlainAccessConfig [accessKey=AdmUserAK, whiteRemoteAddress=10.0.0.*, defaultTopicPerm=DENY, \
+             defaultGroupPerm=SUB, topicPerms=[topicA=DENY,topicD=SUB], groupPerms=[groupD=DENY], admin=false]\n"
         )
     );
     let short = run("updateAclConfig -b broker-a -a x -s y");

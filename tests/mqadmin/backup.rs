@@ -391,7 +391,8 @@ fn queues_whose_messages_have_expired_go_on_at_their_offsets() {
         lab.send("Busy", &noise(30_000), "");
     }
     drop(lab);
-    // A stopped broker has its tables in config/ too, so the test can delete the oldest files of the log as retention does.
+    // A stopped broker has its tables in config/ too, so the test can delete the oldest files of the log as retention
+    // does.
     let store = folder.path().join("old/broker-a");
     std::fs::remove_file(store.join(format!("commitlog/{:020}", 0))).unwrap();
     std::fs::remove_file(store.join(format!("commitlog/{:020}", 65_536))).unwrap();

@@ -1,4 +1,5 @@
-//! Commands about brokers and clusters: lists, figures, settings, permissions, clean-up, and a broker that does not answer.
+//! Commands about brokers and clusters: lists, figures, settings, permissions, clean-up, and a broker that does not
+//! answer.
 
 use serde_json::json;
 

@@ -1,4 +1,5 @@
-//! How the tool sends its requests: over one connection per server, to several servers at once up to a limit, and with a timeout.
+//! How the tool sends its requests: over one connection per server, to several servers at once up to a limit, and with
+//! a timeout.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -101,8 +102,8 @@ struct Waiting {
     changed: Condvar,
 }
 
-/// Starts a broker that refuses requests, but only after this many requests are waiting at all such brokers together, or after it was
-/// released.
+/// Starts a broker that refuses requests, but only after this many requests are waiting at all such brokers together,
+/// or after it was released.
 fn together(waiting: &Arc<Waiting>, wanted: usize) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let addr = listener.local_addr().unwrap().to_string();

@@ -19,8 +19,8 @@ use super::filters::{TALKATIVE, modulo};
 use super::support::{Lab, WAIT, runtime};
 use crate::broker_process::Wire;
 
-/// Keeps a message if its `SequenceId` can be divided by the parameter `by`, without which it does not start. For a negative one it
-/// logs the parameter `say` and traps.
+/// Keeps a message if its `SequenceId` can be divided by the parameter `by`, without which it does not start. For a
+/// negative one it logs the parameter `say` and traps.
 pub(crate) const DIVISIBLE: &str = r#"(module
   (import "minimq" "property_i64" (func $property (param i32 i32 i32) (result i32)))
   (import "minimq" "parameter_i64" (func $number (param i32 i32 i32) (result i32)))

@@ -6,7 +6,8 @@ use serde_json::Value;
 use super::support::{Lab, WAIT, finish, runtime, tool};
 
 /// A module that runs forever.
-const ENDLESS: &str = "(module (memory (export \"memory\") 1) (func (export \"minimq_filter_abi_1\")) (func (export \"filter\") (result i32) (loop $on (br $on)) (i32.const 1)))";
+const ENDLESS: &str = "(module (memory (export \"memory\") 1) (func (export \"minimq_filter_abi_1\")) (func (export \
+    \"filter\") (result i32) (loop $on (br $on)) (i32.const 1)))";
 
 fn finding(lab: &Lab, kind: &str) -> Option<Value> {
     // The status is 4 if a member joins or leaves during the diagnosis.
@@ -21,8 +22,8 @@ fn queues_that_no_member_consumes_are_reported() {
     let lab = Lab::start(&[], 1);
     lab.topic("HalfOne", 2);
     lab.topic("HalfTwo", 2);
-    // Each member only consumes half of the queues of its topic. The other half is assigned to the member that has not subscribed to the
-    // topic.
+    // Each member only consumes half of the queues of its topic. The other half is assigned to the member that has not
+    // subscribed to the topic.
     let runtime = runtime();
     let _members = runtime.block_on(async {
         let mut members = Vec::new();

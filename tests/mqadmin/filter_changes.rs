@@ -1,4 +1,5 @@
-//! Deployed filters through change: modules that new filter servers must compile, and messages that meet a newer filter.
+//! Deployed filters through change: modules that new filter servers must compile, and messages that meet a newer
+//! filter.
 
 use std::future::ready;
 use std::sync::Arc;

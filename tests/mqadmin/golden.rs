@@ -1,5 +1,5 @@
-//! Compares the output with recorded output of the stock tool of 4.9.8: headings, keys and fixed texts must be the same, and values must
-//! exist where the stock tool has some.
+//! Compares the output with recorded output of the stock tool of 4.9.8: headings, keys and fixed texts must be the
+//! same, and values must exist where the stock tool has some.
 
 use serde_json::Value;
 

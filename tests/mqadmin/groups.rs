@@ -15,7 +15,9 @@ fn a_group_is_made_changed_shown_and_deleted() {
         "{made}"
     );
     assert!(
-        made.ends_with("SubscriptionGroupConfig [groupName=Made, consumeEnable=true, consumeFromMinEnable=true, consumeBroadcastEnable=false, retryQueueNums=2, retryMaxTimes=3, brokerId=0, whichBrokerWhenConsumeSlowly=1, notifyConsumerIdsChangedEnable=false]\n"),
+        made.ends_with("SubscriptionGroupConfig [groupName=Made, consumeEnable=true, consumeFromMinEnable=true, \
+                        consumeBroadcastEnable=false, retryQueueNums=2, retryMaxTimes=3, brokerId=0, \
+                        whichBrokerWhenConsumeSlowly=1, notifyConsumerIdsChangedEnable=false]\n"),
         "{made}"
     );
     let patched = lab.ok("updateSubGroup -b broker-a -g Made -r 5 --patch");
@@ -45,7 +47,9 @@ fn a_group_is_made_changed_shown_and_deleted() {
     lab.ok("updateSubGroup -c DefaultCluster -g Made");
     let gone = lab.ok("deleteSubGroup -c DefaultCluster -g Made -r true");
     assert!(
-        gone.contains(&format!("delete subscription group [Made] from broker [{a}] in cluster [DefaultCluster] success.\n")),
+        gone.contains(&format!(
+            "delete subscription group [Made] from broker [{a}] in cluster [DefaultCluster] success.\n"
+        )),
         "{gone}"
     );
     assert!(

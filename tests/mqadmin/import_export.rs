@@ -251,7 +251,8 @@ fn tail_filters_by_an_expression_or_a_module() {
     let run = with_input(
         &lab,
         "send Priced --each json -b broker-a",
-        "{\"body\":\"cheap\",\"properties\":{\"SequenceId\":\"3\"}}\n{\"body\":\"dear\",\"properties\":{\"SequenceId\":\"30\"}}\n",
+        "{\"body\":\"cheap\",\"properties\":{\"SequenceId\":\"3\"}}\n\
+         {\"body\":\"dear\",\"properties\":{\"SequenceId\":\"30\"}}\n",
     );
     assert_eq!(run.status, 0, "{run:?}");
     lab.stored("Priced", 2);

@@ -71,7 +71,12 @@ impl Member {
     }
 
     fn pull(&self, offset: i64) -> i32 {
-        self.ask(request::PULL_MESSAGE, &format!("queueOffset={offset} maxMsgNums=32 sysFlag=0 commitOffset=0 suspendTimeoutMillis=0 subVersion=0"))
+        self.ask(
+            request::PULL_MESSAGE,
+            &format!(
+                "queueOffset={offset} maxMsgNums=32 sysFlag=0 commitOffset=0 suspendTimeoutMillis=0 subVersion=0"
+            ),
+        )
     }
 }
 

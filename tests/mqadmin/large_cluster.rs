@@ -1,4 +1,5 @@
-//! An operator's first questions have their answers with 10,000 topics and 1,000 groups. Times are printed, and not asserted.
+//! An operator's first questions have their answers with 10,000 topics and 1,000 groups. Times are printed, and not
+//! asserted.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -34,7 +35,8 @@ fn queue(number: usize) -> MessageQueue {
     MessageQueue::new(topic(number), "broker-a", 0)
 }
 
-/// Gives each topic one message and one group. A producer would go on refreshing the routes of all topics, so this makes its own requests.
+/// Gives each topic one message and one group. A producer would go on refreshing the routes of all topics, so this
+/// makes its own requests.
 async fn populate(client: &Client, broker: &str) {
     let admin = &client.admin().timeout(WAIT.0);
     let remoting = &minimq_remoting::Client::new(Default::default()).unwrap();

@@ -8,7 +8,8 @@ use super::filter_scene::{A, Scene};
 use super::filters::modulo;
 use super::support::finish;
 
-/// A module in binary form that keeps every message. A custom section of zeros, which costs no time to compile, gives it its size.
+/// A module in binary form that keeps every message. A custom section of zeros, which costs no time to compile, gives
+/// it its size.
 fn bulky(bytes: usize) -> Vec<u8> {
     let mut module = b"\0asm\x01\0\0\0\x01\x05\x01\x60\0\x01\x7f\x03\x02\x01\0\x05\x03\x01\0\x01\
         \x07\x29\x03\x06memory\x02\0\x06filter\0\0\x13minimq_filter_abi_1\0\0\x0a\x06\x01\x04\0\x41\x01\x0b\0".to_vec();
@@ -99,7 +100,8 @@ fn a_new_go_project_is_tested_built_and_deployed() {
         "{attached:?}"
     );
 
-    // Go collects garbage many times, during small messages and during large ones. None may exceed the default time limit.
+    // Go collects garbage many times, during small messages and during large ones. None may exceed the default time
+    // limit.
     let order = |price: i64, bytes: usize| {
         json!({ "region": "EU", "price": price, "padding": "x".repeat(bytes) }).to_string()
     };

@@ -67,7 +67,8 @@ fn masked_tokens(text: &str) -> String {
     out
 }
 
-/// The length of the variable part at the beginning of the text, and its replacement. A constant word is returned unchanged as a whole.
+/// The length of the variable part at the beginning of the text, and its replacement. A constant word is returned
+/// unchanged as a whole.
 fn token(text: &str) -> (usize, String) {
     let word = text
         .find(|c: char| !c.is_ascii_alphanumeric())

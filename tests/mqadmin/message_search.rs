@@ -11,7 +11,8 @@ fn bodies(found: &Value) -> Vec<String> {
     messages.map(body).collect()
 }
 
-/// Sends `n-0` and so on, spread over all queues. Every third has the tag `Third`, and each has its number as the property `n`.
+/// Sends `n-0` and so on, spread over all queues. Every third has the tag `Third`, and each has its number as the
+/// property `n`.
 fn fill(lab: &Lab, topic: &str, count: i64) {
     lab.topic(topic, 2);
     let line = |n| {
@@ -111,7 +112,8 @@ fn a_search_that_stops_goes_on_without_losing_or_repeating_a_message() {
     let (found, stops) = all_pages(&lab, "findMessages FindOn -s Third --limit 70");
     assert_eq!((&found, stops), (&thirds, vec![Value::from("limit"); 4]));
     let text = lab.ok("findMessages FindOn --text absent --limit 3 --dry-run");
-    let expected = "0 found, 3 searched, 297 not searched\nThe search has stopped at --limit 3. To go on, repeat it with --resume broker-a:";
+    let expected = "0 found, 3 searched, 297 not searched\n\
+                    The search has stopped at --limit 3. To go on, repeat it with --resume broker-a:";
     assert!(text.starts_with(expected), "{text}");
     let text = lab.ok("findMessages FindOn --text absent --limit 0");
     assert_eq!(text, "0 found, 300 searched, 0 not searched\n");

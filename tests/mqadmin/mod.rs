@@ -1,4 +1,5 @@
-//! `mqadmin` through its program against clusters of ours: text, JSON, exit status, and what it says when something fails.
+//! `mqadmin` through its program against clusters of ours: text, JSON, exit status, and what it says when something
+//! fails.
 
 mod access;
 mod archive_files;

@@ -16,7 +16,10 @@ fn offsets_of_a_group_without_members_are_moved() {
     commit(&lab, "MovedCG", "Moved", 1);
     let text = lab.ok("resetOffsetByTime -g MovedCG -t Moved -s 1000");
     assert!(
-        text.starts_with("rollback consumer offset by specified group[MovedCG], topic[Moved], force[true], timestamp(string)[1000], timestamp(long)[1000]\n"),
+        text.starts_with(
+            "rollback consumer offset by specified group[MovedCG], topic[Moved], force[true], timestamp(string)[1000], \
+             timestamp(long)[1000]\n"
+        ),
         "{text}"
     );
     for heading in [

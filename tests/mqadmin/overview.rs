@@ -1,4 +1,5 @@
-//! Commands about the whole cluster: status, top, diagnosis, settings, lists, and requests that only mini-MQ brokers answer.
+//! Commands about the whole cluster: status, top, diagnosis, settings, lists, and requests that only mini-MQ brokers
+//! answer.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,5 @@
-//! Runs the commands of `docs/reference/recovery.md` unchanged, against a real S3 server. `recovery.sh` causes the losses and checks the results.
+//! Runs the commands of `docs/reference/recovery.md` unchanged, against a real S3 server. `recovery.sh` causes the
+//! losses and checks the results.
 
 use std::path::Path;
 use std::process::{Command, Stdio};

@@ -192,10 +192,12 @@ fn masters_and_in_sync_sets_are_shown_as_the_name_servers_agree_on_them() {
             .all(|kind| run.out.contains(kind))
             .then_some(run.out)
     });
-    let expected = "\n#brokerName\tbroker-a\n#MasterBrokerId\t0\n#MasterAddr\t10.0.0.0:10911\n#MasterEpoch\t1\n\
-        #SyncStateSetEpoch\t1\n#SyncStateSetNums\t1\n\n\
-        InSyncReplica:\tReplicaIdentity{brokerName='broker-a', brokerId=0, brokerAddress='10.0.0.0:10911', alive=true}\n\n\
-        NotInSyncReplica:\tReplicaIdentity{brokerName='broker-a', brokerId=1, brokerAddress='10.0.0.1:10911', alive=true}\n";
+    let expected = "\n#brokerName\tbroker-a\n#MasterBrokerId\t0\n\
+                    #MasterAddr\t10.0.0.0:10911\n#MasterEpoch\t1\n\
+                    #SyncStateSetEpoch\t1\n#SyncStateSetNums\t1\n\n\
+                    InSyncReplica:\tReplicaIdentity{brokerName='broker-a', brokerId=0, brokerAddress='10.0.0.0:10911', \
+                    alive=true}\n\nNotInSyncReplica:\tReplicaIdentity{brokerName='broker-a', brokerId=1, \
+                    brokerAddress='10.0.0.1:10911', alive=true}\n";
     assert_eq!(text, expected);
     let json = bare(&format!(
         "getSyncStateSet -a {addr} -n {addr} --output json"

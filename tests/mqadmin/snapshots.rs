@@ -1,6 +1,6 @@
-//! Runs every command with one cluster. Its text output must match `snapshots/COMMAND.txt`, and the fields of its JSON must match
-//! `mqadmin/JSON.md`. Parts that differ between runs are masked. To update the files: `MQADMIN_SNAPSHOTS=write cargo test --workspace --test
-//! programs snapshots`.
+//! Runs every command with one cluster. Its text output must match `snapshots/COMMAND.txt`, and the fields of its JSON
+//! must match `mqadmin/JSON.md`. Parts that differ between runs are masked. To update the files:
+//! `MQADMIN_SNAPSHOTS=write cargo test --workspace --test programs snapshots`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -244,8 +244,8 @@ fn every_command_prints_its_snapshot_and_the_documented_json() {
     book.close();
 }
 
-/// Starts two brokers whose addresses sort like their names, and filter servers likewise. So output that is sorted by address always has
-/// the same order.
+/// Starts two brokers whose addresses sort like their names, and filter servers likewise. So output that is sorted by
+/// address always has the same order.
 pub(super) fn start(data: &Path) -> Lab {
     loop {
         let builder = crate::cluster_builder()

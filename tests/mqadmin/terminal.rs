@@ -66,7 +66,8 @@ fn answered_on_terminal(
         if count == 0 {
             break;
         }
-        // Searching all output after each read would take quadratic time. The overlap finds a prompt that two reads have split.
+        // Searching all output after each read would take quadratic time. The overlap finds a prompt that two reads
+        // have split.
         let search_from = shown.len().saturating_sub(16);
         shown.extend_from_slice(&buffer[..count]);
         let recent = &shown[search_from..];
@@ -92,7 +93,8 @@ fn a_dangerous_command_describes_its_effect_and_asks() {
         let (status, shown) = on_terminal(lab.name_server(), line, answer, false);
         assert_eq!(status, 1, "{shown}");
         assert!(
-            shown.contains("This deletes the topic and all its queues (clusterName=DefaultCluster, topic=Asked). Go on? [y/N]"),
+            shown.contains("This deletes the topic and all its queues (clusterName=DefaultCluster, topic=Asked). Go \
+                            on? [y/N]"),
             "{shown}"
         );
         assert!(exists());

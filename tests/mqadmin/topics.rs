@@ -19,7 +19,10 @@ fn a_topic_can_be_created_changed_shown_and_deleted() {
         "{made}"
     );
     assert!(
-        made.ends_with("TopicConfig [topicName=Shown, readQueueNums=3, writeQueueNums=2, perm=RW-, topicFilterType=SINGLE_TAG, topicSysFlag=0, order=false]\n"),
+        made.ends_with(
+            "TopicConfig [topicName=Shown, readQueueNums=3, writeQueueNums=2, perm=RW-, topicFilterType=SINGLE_TAG, \
+             topicSysFlag=0, order=false]\n"
+        ),
         "{made}"
     );
     let route = WAIT.until("the route", || {

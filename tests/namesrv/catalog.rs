@@ -1,4 +1,5 @@
-//! Catalogs in the Raft log: old members, load, growth, power cuts and access. The name server's unit tests cover the map.
+//! Catalogs in the Raft log: old members, load, growth, power cuts and access. The name server's unit tests cover the
+//! map.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;

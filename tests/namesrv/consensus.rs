@@ -74,8 +74,8 @@ fn is_diagnosed(server: &NameServer) -> bool {
     String::from_utf8_lossy(&output.stdout).contains(&finding)
 }
 
-/// A broker of the set `broker-a` reports to all of them, as brokers do every second. Gives the epoch and the version of the
-/// in-sync set that they know.
+/// A broker of the set `broker-a` reports to all of them, as brokers do every second. Gives the epoch and the version
+/// of the in-sync set that they know.
 pub(super) fn report(
     servers: &[NameServer],
     id: i64,

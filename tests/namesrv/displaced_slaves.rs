@@ -14,7 +14,8 @@ fn member(addr: &str, id: i64) -> Broker {
     Broker::new("set", addr, id).topic("T", 1, 1)
 }
 
-/// The members in the route, if `meanwhile` happens between the successor's last registration as a slave and its first as master.
+/// The members in the route, if `meanwhile` happens between the successor's last registration as a slave and its first
+/// as master.
 fn members_after_failover(meanwhile: impl FnOnce(&mut Peer)) -> BTreeMap<i64, String> {
     let server = NameServer::start(&[]);
     let mut peer = server.peer();

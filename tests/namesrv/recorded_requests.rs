@@ -1,6 +1,7 @@
-//! Replays recorded connections with a RocketMQ 4.9.8 name server (golden/frames). Each recorded request is sent unchanged, and must get an
-//! answer with the recorded form. For each recorded answer, the test first creates the state that it describes, and then requests it again.
-//! `mask.tsv` lists the allowed differences with reasons. The files in golden/bodies are the bodies of these frames.
+//! Replays recorded connections with a RocketMQ 4.9.8 name server (golden/frames). Each recorded request is sent
+//! unchanged, and must get an answer with the recorded form. For each recorded answer, the test first creates the state
+//! that it describes, and then requests it again. `mask.tsv` lists the allowed differences with reasons. The files in
+//! golden/bodies are the bodies of these frames.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -130,7 +131,8 @@ fn recorded_requests_are_answered_as_recorded() {
         let sent = &recorded.command;
         let file = &recorded.file;
         if sent.is_oneway() {
-            // Brokers of 4.9.8 register a change with a one-way request. So the next answer belongs to the next request.
+            // Brokers of 4.9.8 register a change with a one-way request. So the next answer belongs to the next
+            // request.
             assert_eq!(recorded.request_code, request::REGISTER_BROKER, "{file}");
             assert_registered(&mut peer, sent, file);
             replayed += 1;
@@ -341,8 +343,8 @@ fn register_route(peer: &mut Peer, topic: &str, route: &TopicRouteData) {
     }
 }
 
-/// Creates the recorded cluster: the brokers of answer 106 with all topics of answer 206. The topics of answer 224 are at broker-a and
-/// broker-b, the others at broker-c.
+/// Creates the recorded cluster: the brokers of answer 106 with all topics of answer 206. The topics of answer 224 are
+/// at broker-a and broker-b, the others at broker-c.
 fn register_lab(peer: &mut Peer, recorded: &Recorded, all: &[Recorded]) {
     let body_of = |code, client: &str| {
         let found = all

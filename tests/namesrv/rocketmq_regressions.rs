@@ -456,8 +456,8 @@ fn invalid_frames_end_only_their_own_connection() {
     assert!(server.program.is_running());
 }
 
-/// Other clients read routes while fifty thousand topics are registered. The longest wait is only printed, since other tests run at the
-/// same time.
+/// Other clients read routes while fifty thousand topics are registered. The longest wait is only printed, since other
+/// tests run at the same time.
 #[test]
 fn a_large_registration_does_not_stop_readers() {
     let server = NameServer::start(&[]);
@@ -500,7 +500,8 @@ fn too_many_large_requests_are_answered_busy() {
             broker = broker.topic(&format!("Topic{attempt}of{topic}"), 4, 4);
         }
         large.send(&broker.request().to_frame());
-        // When its first topic is visible, the registration is running. It may be finished before the next request arrives.
+        // When its first topic is visible, the registration is running. It may be finished before the next request
+        // arrives.
         let first = format!("Topic{attempt}of0");
         WAIT.until("the registration to begin", || {
             other.route(&first).map(|_| ())

@@ -96,7 +96,8 @@ fn settings_that_cannot_take_effect_are_refused_with_the_reason() {
         (
             "serverWorkerThreads=77",
             16,
-            "serverWorkerThreads cannot be changed at run time: it has no effect here, requests run on their connection's task; there are no thread pools",
+            "serverWorkerThreads cannot be changed at run time: it has no effect here, requests run on their \
+             connection's task; there are no thread pools",
         ),
         ("productEnvName=x", 16, "there is no cluster-test mode"),
         (
@@ -207,7 +208,9 @@ fn with_access_control_only_signed_requests_change_anything() {
     let accounts = folder.path().join("plain_acl.yml");
     std::fs::write(
         &accounts,
-        "accounts:\n  - accessKey: AdminAccount\n    secretKey: admin-secret\n    admin: true\n  - accessKey: BrokerAccount\n    secretKey: broker-secret\n    admin: false\n  - accessKey: UserAccount\n    secretKey: user-secret\n    admin: false\n",
+        "accounts:\n  - accessKey: AdminAccount\n    secretKey: admin-secret\n    admin: true\n  - accessKey: \
+         BrokerAccount\n    secretKey: broker-secret\n    admin: false\n  - accessKey: UserAccount\n    secretKey: \
+         user-secret\n    admin: false\n",
     )
     .unwrap();
     let file = format!("aclFile={}", accounts.display());

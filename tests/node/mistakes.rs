@@ -120,7 +120,8 @@ fn a_node_renews_its_certificate() {
 #[test]
 fn a_node_that_is_killed_before_it_has_its_first_user_gets_ready_at_the_next_start() {
     let mut machines = Machines::new(3);
-    // The name servers form a group, and the set gets a master. But it cannot have enough members in sync for a catalog.
+    // The name servers form a group, and the set gets a master. But it cannot have enough members in sync for a
+    // catalog.
     for machine in 0..3 {
         machines.spawn(
             machine,

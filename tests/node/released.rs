@@ -12,7 +12,8 @@ fn messages(numbers: RangeInclusive<u32>) -> Vec<String> {
     Vec::from_iter(numbers.map(|number| format!("message {number}")))
 }
 
-/// `maxGroups` and `maxTopics` in the output of `getBrokerConfig`. The catalog has both, and the first broker overrides the second.
+/// `maxGroups` and `maxTopics` in the output of `getBrokerConfig`. The catalog has both, and the first broker overrides
+/// the second.
 fn altered_keys(config: &str) -> [&str; 2] {
     ["maxGroups", "maxTopics"].map(|key| value_of(config, key))
 }

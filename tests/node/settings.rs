@@ -162,7 +162,9 @@ fn each_way_to_set_a_key_holds_through_a_restart_a_replacement_and_a_restore() {
 #[test]
 fn a_laptop_obeys_or_names_each_key_of_its_file_and_its_variables() {
     let mut machines = Machines::new(1);
-    let file = "\u{feff}brokerIP1=localhost\r\nbrokerName=shop\r\nstorePathRootDir=elsewhere\r\nnamesrvAddr=127.0.0.1:1\r\nnoSuchKey=1\r\n";
+    let file = "\u{feff}brokerIP1=localhost\r\n\
+                brokerName=shop\r\nstorePathRootDir=elsewhere\r\n\
+                namesrvAddr=127.0.0.1:1\r\nnoSuchKey=1\r\n";
     std::fs::write(machines.path("broker.conf"), file).unwrap();
     let mut command = machines.laptop_command(&format!("--config broker.conf {SMALL} {SMALL_LOG}"));
     command

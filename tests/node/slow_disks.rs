@@ -1,4 +1,5 @@
-//! Nodes whose disks hang or are slow. `broker/src/simulation/sickness` has the times, and the cases in which nothing may change.
+//! Nodes whose disks hang or are slow. `broker/src/simulation/sickness` has the times, and the cases in which nothing
+//! may change.
 
 use std::path::Path;
 

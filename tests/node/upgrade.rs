@@ -1,4 +1,5 @@
-//! The nodes of a release are replaced by today's. `MINIMQ_RELEASED_NODE` is the path of its `minimq`; `.ci/run node-upgrade` builds that.
+//! The nodes of a release are replaced by today's. `MINIMQ_RELEASED_NODE` is the path of its `minimq`;
+//! `.ci/run node-upgrade` builds that.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! A group of three consumes through a deployed filter whose version is switched again and again, while filter servers and the master
-//! are killed.
+//! A group of three consumes through a deployed filter whose version is switched again and again, while filter servers
+//! and the master are killed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,7 +16,8 @@ use crate::filtersrv::harness::filter_server;
 
 const TOPIC: &str = "Switched";
 
-/// Of four numbers in a row, every version keeps the first and drops the last. Version 1 keeps the second, version 2 the third.
+/// Of four numbers in a row, every version keeps the first and drops the last. Version 1 keeps the second, version 2
+/// the third.
 fn version(number: u32) -> String {
     format!(
         r#"(module (import "minimq" "property_i64" (func $i64 (param i32 i32 i32) (result i32)))

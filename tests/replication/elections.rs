@@ -1,5 +1,5 @@
-//! Three brokers elect their master by three name servers, while clients go on: one master is killed, the next one stops, and
-//! at last no name server is left.
+//! Three brokers elect their master by three name servers, while clients go on: one master is killed, the next one
+//! stops, and at last no name server is left.
 
 use std::path::Path;
 use std::time::{Duration, Instant};

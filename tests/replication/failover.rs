@@ -1,4 +1,5 @@
-//! Under traffic, a master is lost with its disk and a slave replaces it. Then a new slave joins, and becomes master too.
+//! Under traffic, a master is lost with its disk and a slave replaces it. Then a new slave joins, and becomes master
+//! too.
 
 use std::path::Path;
 use std::process::Command;

@@ -1,5 +1,5 @@
-//! A master and its slave as processes that are killed in turn: in the end both have the same log, byte by byte, and the
-//! slave alone has every message that was acknowledged as copied.
+//! A master and its slave as processes that are killed in turn: in the end both have the same log, byte by byte, and
+//! the slave alone has every message that was acknowledged as copied.
 
 use std::sync::mpsc;
 
@@ -79,8 +79,8 @@ fn a_slave_has_what_was_acknowledged_as_copied_whoever_was_killed() {
     });
     master.kill();
     drop(here);
-    // The master may have died before it told the slave that the last messages are confirmed. Consumers get these when the
-    // slave is master.
+    // The master may have died before it told the slave that the last messages are confirmed. Consumers get these when
+    // the slave is master.
     promote(&slave);
     let found = pull_when_shown(&slave, acknowledged.keys().copied());
     for (place, body) in &acknowledged {

@@ -44,7 +44,8 @@ pub(crate) fn now() -> Duration {
     clock_gettime(ClockId::Monotonic).try_into().unwrap()
 }
 
-/// Waits until a count of copied messages has grown by 300. Each step has its own time limit, so a slow machine passes and a stall fails.
+/// Waits until a count of copied messages has grown by 300. Each step has its own time limit, so a slow machine passes
+/// and a stall fails.
 pub(crate) fn until_more_copied(copied: impl Fn() -> usize) {
     let before = copied();
     for more in (30..=300).step_by(30) {

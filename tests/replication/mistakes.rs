@@ -1,4 +1,5 @@
-//! Mistakes of operators are named, and cost no message: the store of another broker set, and clocks that are an hour apart.
+//! Mistakes of operators are named, and cost no message: the store of another broker set, and clocks that are an hour
+//! apart.
 
 use std::path::Path;
 use std::process::Command;
@@ -37,7 +38,8 @@ pub(crate) fn faketime() -> Option<String> {
         if output.status.success() {
             return Some(String::from_utf8_lossy(&output.stdout).trim().to_owned());
         }
-        // In a killed process, the library leaves a semaphore that is named by the process id. The program then needs another id.
+        // In a killed process, the library leaves a semaphore that is named by the process id. The program then needs
+        // another id.
         let error = String::from_utf8_lossy(&output.stderr);
         assert!(error.contains("File exists"), "faketime fails: {error}");
     }

@@ -1,5 +1,5 @@
-//! A client that does more than send: delayed, timed and transactional messages, recalls, retries, commits and changes of topics. It notes what
-//! was answered with 0.
+//! A client that does more than send: delayed, timed and transactional messages, recalls, retries, commits and changes
+//! of topics. It notes what was answered with 0.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

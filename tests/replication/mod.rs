@@ -46,8 +46,8 @@ fn log(store: &Path) -> Vec<u8> {
     log
 }
 
-/// All messages of a broker, as soon as it shows those at `places`, or after [`LONG`]. A synchronous master may answer a send before the
-/// message is in its queue, and a new one first waits for its slaves.
+/// All messages of a broker, as soon as it shows those at `places`, or after [`LONG`]. A synchronous master may answer
+/// a send before the message is in its queue, and a new one first waits for its slaves.
 fn pull_when_shown(broker: &Program, places: impl Iterator<Item = (i32, i64)> + Clone) -> Messages {
     let shown = WAIT.attempt(|| {
         let found = pull_all(broker);

@@ -52,7 +52,8 @@ impl Receivers {
                 let mut ticks = tokio::time::interval(Duration::from_millis(20));
                 ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
                 loop {
-                    // An answer may have been under way during the acknowledgement, so only later requests count. Each asks one broker.
+                    // An answer may have been under way during the acknowledgement, so only later requests count. Each
+                    // asks one broker.
                     let asked = ledger.lock().events;
                     let mut messages = receiver
                         .receive(32, Duration::ZERO)

@@ -1,4 +1,5 @@
-//! Brokers of a release are replaced by today's. `MINIMQ_RELEASED_BROKER` is the path of its `mqbroker`; `.ci/run full` builds that.
+//! Brokers of a release are replaced by today's. `MINIMQ_RELEASED_BROKER` is the path of its `mqbroker`; `.ci/run full`
+//! builds that.
 
 use std::path::Path;
 use std::process::Command;
@@ -65,8 +66,8 @@ async fn elect(client: &Client, name_servers: &str, broker: &Program, load: &Loa
     in_sync(client, name_servers, 3).await;
 }
 
-/// Upgrades the members of an elected set in this order. Member 0 is the first master. With `takes_turns`, a broker of the release
-/// becomes master after each upgraded one, and so has to go on with all that this one wrote.
+/// Upgrades the members of an elected set in this order. Member 0 is the first master. With `takes_turns`, a broker of
+/// the release becomes master after each upgraded one, and so has to go on with all that this one wrote.
 async fn upgrade(order: [usize; 3], takes_turns: bool) {
     println!("order {order:?}, taking turns: {takes_turns}");
     let folder = tempfile::tempdir().unwrap();

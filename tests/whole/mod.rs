@@ -1,5 +1,5 @@
-//! Tests of a cluster of real processes. Producers and consumers of all kinds run while roles are stopped, killed, moved and absent;
-//! afterwards a checker compares what was acknowledged with what was delivered.
+//! Tests of a cluster of real processes. Producers and consumers of all kinds run while roles are stopped, killed,
+//! moved and absent; afterwards a checker compares what was acknowledged with what was delivered.
 
 mod roles;
 mod soak;
@@ -19,7 +19,8 @@ fn start_cluster(sets: &'static str) -> TestCluster {
             "maxIndexNum=200000",
             "transactionTimeOut=1000",
             "transactionCheckInterval=1000",
-            // With one check per second, the default of 15 checks would be used up before a producer is connected again.
+            // With one check per second, the default of 15 checks would be used up before a producer is connected
+            // again.
             "transactionCheckMax=1000",
         ])
         .start_without_catalog()

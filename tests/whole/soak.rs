@@ -1,5 +1,5 @@
-//! A long test with consumers that crash, and consumers that stop and return later. Every group gets every acknowledged message, and
-//! the broker's memory does not grow.
+//! A long test with consumers that crash, and consumers that stop and return later. Every group gets every acknowledged
+//! message, and the broker's memory does not grow.
 
 use std::convert::Infallible;
 use std::sync::Arc;

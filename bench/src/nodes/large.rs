@@ -62,7 +62,8 @@ pub(super) fn check_resources(options: &NodesOptions) -> anyhow::Result<()> {
     let free = disk.f_bavail * disk.f_frsize / GIGABYTE;
     ensure!(
         needed <= free,
-        "`large` needs {needed} GB for its three nodes, and {folder} has {free} GB free: lower --gigabytes, or choose another --folder"
+        "`large` needs {needed} GB for its three nodes, and {folder} has {free} GB free: lower --gigabytes, or choose \
+         another --folder"
     );
     Ok(())
 }

@@ -17,8 +17,8 @@ pub(super) const SYNC_DELAY: Duration = Duration::from_millis(2);
 const PORTS_PER_SERVER: u16 = 20;
 const PORTS_PER_CLUSTER: u16 = SERVERS * PORTS_PER_SERVER;
 const SYNC_CALLS: &str = "msync,fsync,fdatasync";
-/// Despite `--seccomp-bpf`, strace stops a new thread at every system call until the thread makes a traced one. So these
-/// calls are traced too: each thread of Rust or Go makes one of them when it starts.
+/// Despite `--seccomp-bpf`, strace stops a new thread at every system call until the thread makes a traced one. So
+/// these calls are traced too: each thread of Rust or Go makes one of them when it starts.
 const THREAD_START_CALLS: &str = "set_robust_list,sigaltstack";
 /// Long enough for a new node to copy a large log.
 const READY_TIMEOUT: Duration = Duration::from_secs(1800);

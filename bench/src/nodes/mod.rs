@@ -1,7 +1,7 @@
 //! Benchmarks of what users deploy: three `minimq node` processes with their defaults, TLS and users.
 //!
-//! `parts`, `large` and `standby` are the measurements, and `table` prints them. They run the loads of `system` on the nodes of
-//! `cluster` and on the `baselines`, whose processes come from `launch`. `replicas` runs one round for
+//! `parts`, `large` and `standby` are the measurements, and `table` prints them. They run the loads of `system` on the
+//! nodes of `cluster` and on the `baselines`, whose processes come from `launch`. `replicas` runs one round for
 //! `bench/compare/replicas.py`.
 
 mod baselines;

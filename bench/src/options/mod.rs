@@ -20,7 +20,8 @@ use self::values::{default_folder, seconds};
     name = "minimq-bench",
     version,
     about,
-    after_help = "Example:\n  minimq-bench send --addr 127.0.0.1:10911 --connections 64 --in-flight 8 --size 1024 --pid $(pidof mqbroker)"
+    after_help = "Example:\n  minimq-bench send --addr 127.0.0.1:10911 --connections 64 --in-flight 8 --size 1024 \
+                  --pid $(pidof mqbroker)"
 )]
 pub struct Options {
     /// What to do.
@@ -57,7 +58,8 @@ pub enum Mode {
     Filter(FilterOptions),
     /// Measures a master with and without a slave, and how fast a new slave catches up.
     Replication(ReplicationOptions),
-    /// Measures the archive: sends, reading from a folder and from S3, and the broker's memory and startup time as the archive grows.
+    /// Measures the archive: sends, reading from a folder and from S3, and the broker's memory and startup time as the
+    /// archive grows.
     Archive(ArchiveOptions),
     /// Measures timed messages: lateness, sends, a burst, and very many that wait.
     Timers(TimersOptions),
@@ -73,7 +75,8 @@ pub enum Mode {
     Builds(BuildsOptions),
     /// Measures three default nodes with TLS and users, also beside three NATS JetStream servers.
     Nodes(NodesOptions),
-    /// Starts three replicas of one system, and prints a line of JSON for sends at full speed, and one for a fixed rate.
+    /// Starts three replicas of one system, and prints a line of JSON for sends at full speed, and one for a fixed
+    /// rate.
     Replicas(ReplicasOptions),
     /// Starts three default nodes, prints a line of JSON with their addresses, and keeps them until the input ends.
     ServeNodes(LaunchOptions),
@@ -217,7 +220,8 @@ pub struct ArchiveOptions {
     /// Archived messages of 1 KiB. They should not fit into the broker's cache.
     #[arg(long, default_value_t = 500_000, value_parser = clap::value_parser!(u64).range(1000..))]
     pub(crate) messages: u64,
-    /// An S3 server without TLS, with a bucket `bench`. Needs AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. The objects stay there.
+    /// An S3 server without TLS, with a bucket `bench`. Needs AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. The objects
+    /// stay there.
     #[arg(long, required_if_eq("only", "s3"))]
     pub(crate) s3: Option<SocketAddr>,
     /// A RocketMQ 5 broker with an empty tiered store and tieredStorageLevel=FORCE.

@@ -46,7 +46,8 @@ impl Gap {
         let remedy = match self.cause {
             GapCause::LaterRelease => "Upgrade it to the release of its master",
             GapCause::Damaged | GapCause::Deleted => {
-                "It gets the tables from its master. If no sound member is left, stop it and run `mqbroker --repair-journal` with its options"
+                "It gets the tables from its master. If no sound member is left, stop it and run `mqbroker \
+                 --repair-journal` with its options"
             }
         };
         format!("{self}, so this broker serves no consumer and does not become master. {remedy}")

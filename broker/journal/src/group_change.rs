@@ -72,8 +72,8 @@ impl LateStart {
     }
 }
 
-/// The queues of a topic in which an operator has moved a group, and whose consumers have yet to follow. As a change, it
-/// adds queues to these, or removes some.
+/// The queues of a topic in which an operator has moved a group, and whose consumers have yet to follow. As a change,
+/// it adds queues to these, or removes some.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Seek {
     pub group: String,
@@ -145,8 +145,8 @@ impl Jumps {
     }
 }
 
-/// A point from which a master has continued a log that had once been longer. Consumers may have read the lost messages,
-/// whose queue offsets are now given to others.
+/// A point from which a master has continued a log that had once been longer. Consumers may have read the lost
+/// messages, whose queue offsets are now given to others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fork {
     pub log_offset: i64,

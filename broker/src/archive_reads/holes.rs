@@ -33,8 +33,8 @@ impl Hole {
     pub(crate) fn error_message(self, topic: &str) -> String {
         let Self { queue_id, offset } = self;
         format!(
-            "the archive has a hole at offset {offset} of queue {queue_id} of topic {topic}. Put its objects back from a copy if you \
-             have one, and run `mqadmin archive adopt`, which gives up what is still missing"
+            "the archive has a hole at offset {offset} of queue {queue_id} of topic {topic}. Put its objects back from \
+             a copy if you have one, and run `mqadmin archive adopt`, which gives up what is still missing"
         )
     }
 }

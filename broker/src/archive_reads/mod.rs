@@ -27,7 +27,8 @@ pub(crate) use holes::Hole;
 use waits::BlockingReads;
 pub(crate) use waits::archive_timeout_error;
 
-/// How long a request waits for the archive. The read goes on afterwards, and the next attempt finds its result in the cache.
+/// How long a request waits for the archive. The read goes on afterwards, and the next attempt finds its result in the
+/// cache.
 pub(crate) const ARCHIVE_READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// Downloaded blocks that spill to disk may use only 1/16 of the free space, which the commit log needs more.
 const FREE_BYTES_PER_SPILLED_BYTE: u64 = 16;
@@ -83,8 +84,8 @@ impl ArchiveReads {
     }
 
     pub(crate) fn cache_warning(&self) -> Option<String> {
-        let text = "archived messages are downloaded several times, because the cache is too small: raise archiveCacheBytes to 2 MiB \
-                    for each queue that is read at once, and restart the broker";
+        let text = "archived messages are downloaded several times, because the cache is too small: raise \
+                    archiveCacheBytes to 2 MiB for each queue that is read at once, and restart the broker";
         self.reader
             .as_ref()?
             .is_thrashing()
@@ -130,7 +131,8 @@ impl ArchiveReads {
 
     fn reader(&self) -> io::Result<&Reader> {
         self.reader.as_ref().ok_or_else(|| {
-            io::Error::other("these messages are archived, but this broker has no archiveLocation: set it, and restart the broker")
+            io::Error::other("these messages are archived, but this broker has no archiveLocation: set it, and restart \
+                the broker")
         })
     }
 

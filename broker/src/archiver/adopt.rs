@@ -58,8 +58,8 @@ impl Archiver {
         // another log has produced them.
         if self.is_list_lost() && archived_end > Some(self.log.end()) {
             return Err(Refusal::error(format!(
-                "{place} has segments of another log. To get their messages, stop this broker and run `mqbroker --restore-archive` with \
-                 its options. Otherwise give it another archiveLocation"
+                "{place} has segments of another log. To get their messages, stop this broker and run `mqbroker \
+                 --restore-archive` with its options. Otherwise give it another archiveLocation"
             )));
         }
         // Phase 1: plan and validate the repair of each topic's list, without changing anything.
@@ -193,8 +193,9 @@ impl Archiver {
         };
         if !has_marker && repair.missing.iter().any(is_only_copy) {
             return Err(Refusal::error(format!(
-                "{} has neither the marker nor all segments of topic {topic}: check archiveLocation. If the archive is lost for good, \
-                 create an empty file {MARKER} there and repeat the command. That gives up only the messages that the log no longer has",
+                "{} has neither the marker nor all segments of topic {topic}: check archiveLocation. If the archive is \
+                 lost for good, create an empty file {MARKER} there and repeat the command. That gives up only the \
+                 messages that the log no longer has",
                 self.storage()?
             )));
         }
@@ -208,8 +209,8 @@ impl Archiver {
                 .is_none()
         {
             return Err(Refusal::error(format!(
-                "topic {topic} has messages in the archive, but no reserve.time, so they would expire at once: set it with `mqadmin \
-                 topic alter {topic} --set reserve.time=TIME` first"
+                "topic {topic} has messages in the archive, but no reserve.time, so they would expire at once: set it \
+                 with `mqadmin topic alter {topic} --set reserve.time=TIME` first"
             )));
         }
         Ok(())

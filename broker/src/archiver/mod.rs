@@ -146,7 +146,8 @@ fn folder_name(name: &str) -> String {
 impl Archiver {
     fn storage(&self) -> Result<&Storage, Refusal> {
         self.storage.as_ref().ok_or_else(|| {
-            Refusal::error("this broker has no archive: set archiveLocation to a folder or to s3://BUCKET/PATH, and restart it")
+            Refusal::error("this broker has no archive: set archiveLocation to a folder or to s3://BUCKET/PATH, and \
+                            restart it")
         })
     }
 

@@ -33,7 +33,8 @@ impl Archiver {
         if let Some(hours) = hours {
             if hours < current_hours {
                 return Err(Refusal::error(format!(
-                    "topic {topic} keeps its messages for {current_hours} hours, and {hours} would be fewer: give a longer time, or none"
+                    "topic {topic} keeps its messages for {current_hours} hours, and {hours} would be fewer: give a \
+                     longer time, or none"
                 )));
             }
             self.raise_retention(topic, hours).await?;

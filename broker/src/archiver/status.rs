@@ -155,8 +155,8 @@ impl Archiver {
             .cleaner_blocked
             .filter(|(_, since)| since.elapsed() >= MAX_CLEANER_WAIT)?;
         Some(format!(
-            "the archive is behind: the log at offset {at} is due for deletion, but is not archived. Check `mqadmin archive describe`, and \
-             that all members have the same fileReservedTime and deadLetterReserveTime"
+            "the archive is behind: the log at offset {at} is due for deletion, but is not archived. Check `mqadmin \
+             archive describe`, and that all members have the same fileReservedTime and deadLetterReserveTime"
         ))
     }
 }

@@ -164,8 +164,8 @@ impl Archiver {
                 .contains(&segment)
             {
                 return Some(format!(
-                    "the segment {name} of the archive is missing or damaged: put it back from a copy and run `mqadmin archive verify`. \
-                     To give its messages up, delete it and run `mqadmin archive adopt`"
+                    "the segment {name} of the archive is missing or damaged: put it back from a copy and run `mqadmin \
+                     archive verify`. To give its messages up, delete it and run `mqadmin archive adopt`"
                 ));
             }
             self.state.lock().damaged_segments.remove(&name);

@@ -56,8 +56,8 @@ impl SavedFile {
         read_saved(&self.path, parse)
     }
 
-    /// Writes the result of `content`, unless the file already has it. `content` is called under the file's lock, so that an older state
-    /// never replaces a newer one. A failure is logged.
+    /// Writes the result of `content`, unless the file already has it. `content` is called under the file's lock, so
+    /// that an older state never replaces a newer one. A failure is logged.
     pub(crate) fn write_or_log(&self, content: impl FnOnce() -> Vec<u8>) {
         let mut written = self.last_written.lock();
         let bytes = content();

@@ -143,7 +143,8 @@ impl Catalog {
             // just joining, or is retired (out of use).
             if !sync.is_joining && entry.state != SetState::Retired && sync.wiped.is_none() {
                 tracing::warn!(
-                    "the catalog knows {set}, but this store is empty: if the set had messages, check storePathRootDir or restore a backup"
+                    "the catalog knows {set}, but this store is empty: if the set had messages, check storePathRootDir \
+                     or restore a backup"
                 );
                 sync.wiped = Some(true);
             }

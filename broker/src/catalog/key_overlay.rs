@@ -29,7 +29,8 @@ use crate::config::{BrokerConfig, IgnoredKeys};
 use crate::state::CatalogCopy;
 
 const OVERRIDES_FILE: &str = "config/overrides.properties";
-const OVERRIDES_HEADER: &str = "# The changes of `mqadmin cluster alter`, by their times, that `broker alter` has overridden here.\n";
+const OVERRIDES_HEADER: &str = "# The changes of `mqadmin cluster alter`, by their times, that `broker alter` has \
+    overridden here.\n";
 
 type ClusterKeys = BTreeMap<String, BrokerKeyEntry>;
 /// The [`BrokerKeyEntry::at_ms`] of each cluster-wide entry that is overridden at this broker, by key.
@@ -84,7 +85,8 @@ impl KeyOverlay {
             if self.config.is_overlaid(key) && !matches!(origin, Origin::Default | Origin::RunTime)
             {
                 tracing::warn!(
-                    "{origin}: {key} has no effect, because the cluster's value counts: `mqadmin cluster alter --unset {key}` ends that"
+                    "{origin}: {key} has no effect, because the cluster's value counts: `mqadmin cluster alter --unset \
+                     {key}` ends that"
                 );
             }
         }

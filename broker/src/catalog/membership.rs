@@ -37,7 +37,8 @@ impl MembershipVerdict {
 
     fn lost(what: &str) -> Self {
         let reason = format!(
-            "the name servers have {what}, so settings cannot change: `mqadmin cluster init` rebuilds it from the copies of the sets"
+            "the name servers have {what}, so settings cannot change: `mqadmin cluster init` rebuilds it from the \
+             copies of the sets"
         );
         Self {
             membership: CatalogMembership::Lost,

@@ -103,7 +103,10 @@ impl Catalog {
             let name = FilterEntry::name(&version.name, version.version);
             let stored = self.fetch_module(&name, version, &brokers).await;
             outcome = outcome.and(stored.map_err(|cause| {
-                Refusal::error(format!("this set lacks the module of the filter {name}, so groups that use it get nothing here: {}", cause.remark))
+                Refusal::error(format!(
+                    "this set lacks the module of the filter {name}, so groups that use it get nothing here: {}",
+                    cause.remark
+                ))
             }));
         }
         outcome
@@ -181,7 +184,8 @@ impl Catalog {
                     remark,
                 }))) => {
                     cause = format!(
-                        "this broker must sign as a Super user or an admin account of the others, one of which says: {remark}"
+                        "this broker must sign as a Super user or an admin account of the others, one of which says: \
+                         {remark}"
                     );
                 }
                 // The hedge delay has passed, the call has failed, or the hash is wrong: ask the next broker.

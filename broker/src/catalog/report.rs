@@ -108,8 +108,8 @@ impl Catalog {
         let state = match phase {
             Phase::Waiting => "this broker waits until it has caught up with the cluster's catalog",
             Phase::Stale => {
-                "this broker has not caught up with the cluster's catalog, so it serves with its old settings, while filtered groups \
-                 and reserve.time wait"
+                "this broker has not caught up with the cluster's catalog, so it serves with its old settings, while \
+                 filtered groups and reserve.time wait"
             }
             Phase::AdminsOnly => "this broker serves only administrators",
             Phase::Current => {
@@ -184,7 +184,8 @@ fn pause_problem(paused_since: &BTreeMap<String, Instant>) -> Option<Problem> {
         topics += &format!(" and {} more", paused_since.len() - MAX_NAMED_TOPICS);
     }
     let reason = format!(
-        "sends to {topics} are paused by a resize or drain: if no mqadmin runs it, repeat that command, or undo it with `mqadmin topic resize TOPIC --abort`"
+        "sends to {topics} are paused by a resize or drain: if no mqadmin runs it, repeat that command, or undo it \
+         with `mqadmin topic resize TOPIC --abort`"
     );
     Some(Problem::new(impact, ProblemKind::Catalog, reason))
 }

@@ -140,13 +140,15 @@ impl Catalog {
         };
         if self.log.awaits_messages() || (0..queue_count).any(has_unreadable_messages) {
             return Err(Refusal::error(format!(
-                "topic {topic} is closed, and its deletion waits until the disk and the slaves of {set} confirm the last messages"
+                "topic {topic} is closed, and its deletion waits until the disk and the slaves of {set} confirm the \
+                 last messages"
             )));
         }
         if self.has_stored_after(topic, cutoff_ms)? || self.has_waiting_after(topic, cutoff_ms)? {
             return Err(Refusal::error(format!(
-                "topic {topic} was deleted, but {set} has stored messages there since, so it is closed instead: `mqadmin cluster join \
-                 {set}` keeps all its messages, and another `mqadmin topic delete` deletes it at all sets"
+                "topic {topic} was deleted, but {set} has stored messages there since, so it is closed instead: \
+                 `mqadmin cluster join {set}` keeps all its messages, and another `mqadmin topic delete` deletes it at \
+                 all sets"
             )));
         }
         Ok(())

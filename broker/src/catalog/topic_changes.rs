@@ -270,7 +270,8 @@ impl Catalog {
         {
             let (name, perm) = (&requested.topic_name, requested.perm);
             return Err(Refusal::error(format!(
-                "topic {name} would get the 0 write queues of a set that it is leaving: use `mqadmin topic alter {name} --set perm={perm}`, or `--set writeQueueNums=0` if you mean the 0"
+                "topic {name} would get the 0 write queues of a set that it is leaving: use `mqadmin topic alter \
+                 {name} --set perm={perm}`, or `--set writeQueueNums=0` if you mean the 0"
             )));
         }
         Ok(())
@@ -401,7 +402,8 @@ fn extras_of(entry: &TopicEntry) -> TopicExtras {
 fn cancel_resize(entry: &mut TopicEntry, name: &str) -> Result<(), Refusal> {
     if entry.is_paused() {
         return Err(Refusal::error(format!(
-            "a resize of topic {name} is under way: finish it by repeating `mqadmin topic resize {name}`, or undo it with --abort"
+            "a resize of topic {name} is under way: finish it by repeating `mqadmin topic resize {name}`, or undo it \
+             with --abort"
         )));
     }
     entry.resize = None;

@@ -37,7 +37,8 @@ impl PendingRequests {
             return Ok(Admission(Some(Arc::new(charge))));
         }
         let why = format!(
-            "the requests that wait at the broker would take more than {limit} bytes (maxPendingRequestBytes): try again later"
+            "the requests that wait at the broker would take more than {limit} bytes (maxPendingRequestBytes): try \
+             again later"
         );
         Err(Refusal::new(response::SYSTEM_BUSY, why))
     }

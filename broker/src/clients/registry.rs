@@ -349,8 +349,8 @@ impl ClientRegistry {
             .collect()
     }
 
-    /// Removes all clients without a heartbeat since `EXPIRY_MS`. Returns their connections, which must be closed, each with
-    /// the group that it has left.
+    /// Removes all clients without a heartbeat since `EXPIRY_MS`. Returns their connections, which must be closed, each
+    /// with the group that it has left.
     pub(crate) fn remove_silent(&self, now_ms: i64) -> Vec<(String, Connection)> {
         let mut tables = self.tables.write();
         let mut silent: Vec<(String, Connection)> = Vec::new();
@@ -488,10 +488,11 @@ impl ClientRegistry {
         Some(tables.producer_clients.get(client_id)?.connection.clone())
     }
 
-    /// Records where to deliver the replies to a client's request-reply messages. A connection has at most one client id.
+    /// Records where to deliver the replies to a client's request-reply messages. A connection has at most one client
+    /// id.
     ///
-    /// The broker may not have noticed that a client's old connection is dead, so a new one takes over. It must have the
-    /// same account, and a heartbeat with the client id: a responder that passes a request on names the id too.
+    /// The broker may not have noticed that a client's old connection is dead, so a new one takes over. It must have
+    /// the same account, and a heartbeat with the client id: a responder that passes a request on names the id too.
     pub(crate) fn register_requester(
         &self,
         client_id: &str,

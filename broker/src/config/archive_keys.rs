@@ -20,23 +20,26 @@ minimq_common::config_enum! {
 minimq_common::config! {
     /// The keys of the archive.
     pub struct ArchiveKeys {
-        /// Archive for topics whose `reserve.time` is longer than `fileReservedTime`: a folder, or `s3://BUCKET/PATH`. All members of a
-        /// broker set must reach the same one. Several sets may share it.
+        /// Archive for topics whose `reserve.time` is longer than `fileReservedTime`: a folder, or `s3://BUCKET/PATH`.
+        /// All members of a broker set must reach the same one. Several sets may share it.
         location: Option<String> = None, "archiveLocation";
-        /// A topic's messages are copied to the archive in segments of this size. The master builds one at a time, in memory.
+        /// A topic's messages are copied to the archive in segments of this size. The master builds one at a time, in
+        /// memory.
         segment_bytes: ByteSize = ByteSize::mib(64), "archiveSegmentBytes", mutable, range(ByteSize(1 << 12)..=ByteSize(1 << 30));
         /// A smaller segment is copied when its oldest message has this age, ms, or half of `fileReservedTime`.
         delay_ms: i64 = 21_600_000, "archiveDelayMillis", mutable, range(0..=31_536_000_000);
-        /// Memory for archived messages that are being read. For full speed, allow 2 MiB for each queue that is read at once.
+        /// Memory for archived messages that are being read. For full speed, allow 2 MiB for each queue that is read at
+        /// once.
         cache_bytes: ByteSize = ByteSize::mib(64), "archiveCacheBytes", range(ByteSize(1 << 22)..=ByteSize(1 << 36));
-        /// What happens if the archive fails until the disk is full. `HOLD` refuses sends and loses nothing. `DROP` deletes the oldest
-        /// log files, with the messages that the archive lacks.
+        /// What happens if the archive fails until the disk is full. `HOLD` refuses sends and loses nothing. `DROP`
+        /// deletes the oldest log files, with the messages that the archive lacks.
         when_disk_full: WhenDiskFull = WhenDiskFull::Hold, "archiveWhenDiskFull", mutable;
-        /// Expired segments stay in the archive until a master has run for this long, ms. `mqadmin archiveRecover` can bring their messages
-        /// back meanwhile. A purge does not wait.
+        /// Expired segments stay in the archive until a master has run for this long, ms. `mqadmin archiveRecover` can
+        /// bring their messages back meanwhile. A purge does not wait.
         grace_ms: i64 = 86_400_000, "archiveGraceMillis", mutable, range(0..=31_536_000_000);
-        /// Dead letters are kept for at least this many hours, unless their topic has a `reserve.time`. More than `fileReservedTime`
-        /// needs `archiveLocation`. Only `updateBrokerConfig` with a value above 0 shortens the time of archived dead letters.
+        /// Dead letters are kept for at least this many hours, unless their topic has a `reserve.time`. More than
+        /// `fileReservedTime` needs `archiveLocation`. Only `updateBrokerConfig` with a value above 0 shortens the time
+        /// of archived dead letters.
         dead_letter_hours: i64 = 0, "deadLetterReserveTime", mutable, range(0..=1_000_000);
     }
 }
@@ -73,8 +76,8 @@ impl BrokerConfig {
             return Ok(());
         }
         Err(format!(
-            "{what} is {hours} hours, but this broker keeps its log for {local} (fileReservedTime) and has no archive: set \
-             archiveLocation to a folder or to s3://BUCKET/PATH and restart the broker, or raise fileReservedTime"
+            "{what} is {hours} hours, but this broker keeps its log for {local} (fileReservedTime) and has no archive: \
+             set archiveLocation to a folder or to s3://BUCKET/PATH and restart the broker, or raise fileReservedTime"
         ))
     }
 }

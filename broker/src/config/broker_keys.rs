@@ -8,9 +8,11 @@ minimq_common::config! {
         rocketmq_home: Option<String> = None, "rocketmqHome";
         /// Name servers as `host:port`, separated by `;`. The broker registers with all of them.
         namesrv_addr: Option<String> = None, "namesrvAddr", important;
-        /// Address that the broker advertises to clients. Set it if clients reach this machine by an address other than its own.
+        /// Address that the broker advertises to clients. Set it if clients reach this machine by an address other than
+        /// its own.
         broker_ip1: Option<String> = None, "brokerIP1", mutable, important;
-        /// Address that the broker advertises to slaves. Set it to replicate over a separate network. Default: `brokerIP1`.
+        /// Address that the broker advertises to slaves. Set it to replicate over a separate network. Default:
+        /// `brokerIP1`.
         broker_ip2: Option<String> = None, "brokerIP2";
         /// Name of this broker, unique among the masters of its cluster. Clients show it in routes and queues.
         broker_name: String = super::values::default_broker_name(), "brokerName", important;
@@ -18,8 +20,8 @@ minimq_common::config! {
         broker_cluster_name: String = "DefaultCluster".into(), "brokerClusterName", important;
         /// 0 for a master, above 0 for a slave.
         broker_id: i64 = 0, "brokerId", important, range(0..=i64::MAX);
-        /// What clients may do with this broker: 6 is read and write, 4 is read only, and 2 is write only. 4 does not stop all sends:
-        /// `mqadmin broker drain` empties a set.
+        /// What clients may do with this broker: 6 is read and write, 4 is read only, and 2 is write only. 4 does not
+        /// stop all sends: `mqadmin broker drain` empties a set.
         broker_permission: i32 = 6, "brokerPermission", mutable, range(0..=15);
         /// Maximum number of queues of a topic that is created by a send. Also the number of queues of the topic
         /// `TBW102`. Raise it if producers ask for more queues.
@@ -59,8 +61,8 @@ minimq_common::config! {
         heartbeat_thread_pool_nums: i64 = 0, "heartbeatThreadPoolNums", ignored("requests run on their connection's task; there are no thread pools");
         /// Threads for ends of transactions.
         end_transaction_thread_pool_nums: i64 = 0, "endTransactionThreadPoolNums", ignored("requests run on their connection's task; there are no thread pools");
-        /// Interval for exporting topics, groups and offsets to their files in `config/`, ms. The broker recovers these tables from its
-        /// log, so a longer interval loses no offsets in a crash.
+        /// Interval for exporting topics, groups and offsets to their files in `config/`, ms. The broker recovers these
+        /// tables from its log, so a longer interval loses no offsets in a crash.
         flush_consumer_offset_interval: i64 = 5000, "flushConsumerOffsetInterval", mutable, range(0..=i64::MAX);
         /// Pause between writes of old offsets, ms.
         flush_consumer_offset_history_interval: i64 = 60_000, "flushConsumerOffsetHistoryInterval", ignored("without effect in RocketMQ 4.9.8 too");
@@ -88,12 +90,13 @@ minimq_common::config! {
         end_transaction_pool_queue_capacity: i64 = 100_000, "endTransactionPoolQueueCapacity", ignored("there is no queue between a connection and its handler");
         /// Filter servers that the broker starts itself.
         filter_server_nums: i64 = 0, "filterServerNums", ignored("this broker starts no process; start mqfiltersrv beside it");
-        /// A pull that finds no messages waits for as long as the client asks. If this is off, the pull waits for `shortPollingTimeMills`.
+        /// A pull that finds no messages waits for as long as the client asks. If this is off, the pull waits for
+        /// `shortPollingTimeMills`.
         long_polling_enable: bool = true, "longPollingEnable", mutable;
         /// How long a pull without messages waits if `longPollingEnable` is off, ms.
         short_polling_time_mills: i64 = 1000, "shortPollingTimeMills", mutable, range(0..=i64::MAX);
-        /// Notifies the members of a group at once when a member joins or leaves. If this is off, the members notice the change within 20
-        /// s.
+        /// Notifies the members of a group at once when a member joins or leaves. If this is off, the members notice
+        /// the change within 20 s.
         notify_consumer_ids_changed_enable: bool = true, "notifyConsumerIdsChangedEnable", mutable;
         /// A switch of older RocketMQ releases.
         high_speed_mode: bool = false, "highSpeedMode", ignored("without effect in RocketMQ 4.9.8 too");
@@ -151,15 +154,16 @@ minimq_common::config! {
         filter_support_retry: bool = false, "filterSupportRetry", mutable;
         /// Allows SQL filters.
         enable_property_filter: bool = true, "enablePropertyFilter", mutable;
-        /// Compresses all registrations with name servers. A registration of more than 8 MiB is compressed even if this is off.
+        /// Compresses all registrations with name servers. A registration of more than 8 MiB is compressed even if this
+        /// is off.
         compressed_register: bool = false, "compressedRegister", mutable;
         /// Registers at every `registerNameServerPeriod`. If this is off, the broker only registers if a name server
         /// lacks changes.
         force_register: bool = true, "forceRegister", mutable;
         /// Interval between registrations, ms; 10,000 to 60,000.
         register_name_server_period: i64 = 30_000, "registerNameServerPeriod", mutable, range(0..=i64::MAX);
-        /// Age at which the broker starts to ask the producer for the outcome of an open transaction, ms. Raise it if local transactions
-        /// usually take longer.
+        /// Age at which the broker starts to ask the producer for the outcome of an open transaction, ms. Raise it if
+        /// local transactions usually take longer.
         transaction_time_out: i64 = 6000, "transactionTimeOut", mutable, important, range(0..=i64::MAX);
         /// Maximum number of times that the producer is asked about a transaction. Then the transaction is discarded.
         /// Raise it if transactions can stay undecided for long.
@@ -176,8 +180,8 @@ minimq_common::config! {
         enable_detail_stat: bool = true, "enableDetailStat", mutable;
         /// Drops the statistics of deleted topics and groups.
         auto_delete_unused_stats: bool = false, "autoDeleteUnusedStats", mutable;
-        /// Throttles pulls of old messages (see `accessMessageInMemoryMaxRatio`) while producers are sending. Switch it off if catching up
-        /// matters more than the latency of sends.
+        /// Throttles pulls of old messages (see `accessMessageInMemoryMaxRatio`) while producers are sending. Switch it
+        /// off if catching up matters more than the latency of sends.
         cold_data_flow_control_enable: bool = true, "coldDataFlowControlEnable", mutable;
         /// Writes a log folder for each broker.
         isolate_log_enable: bool = false, "isolateLogEnable", ignored("give each broker its own logDir");

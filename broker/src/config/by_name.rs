@@ -40,7 +40,8 @@ pub(crate) fn cluster_key(name: &str) -> Result<&'static str, String> {
     }
     if is_local_key(key.name) {
         return Err(format!(
-            "{name} belongs to one machine or its set, and not to the cluster: use `mqadmin broker alter HOST:PORT --set {name}=…`"
+            "{name} belongs to one machine or its set, and not to the cluster: use `mqadmin broker alter HOST:PORT \
+             --set {name}=…`"
         ));
     }
     Ok(key.name)
@@ -107,7 +108,8 @@ mod tests {
             if cluster_key(key.name).is_ok() {
                 assert!(
                     key.aliases.is_empty(),
-                    "{} has an alias: make `mqadmin cluster alter` wait for the catalog's entry under the key's own name",
+                    "{} has an alias: make `mqadmin cluster alter` wait for the catalog's entry under the key's own \
+                     name",
                     key.name
                 );
                 declared.insert(key.name);

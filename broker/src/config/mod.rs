@@ -50,12 +50,13 @@ minimq_common::config! {
         max_held_pulls: usize = 200_000, "maxHeldPulls", mutable, range(1..=10_000_000);
         /// Maximum number of topics.
         max_topics: usize = 200_000, "maxTopics", mutable, range(1..=10_000_000);
-        /// Refuses a classic client's message if its type is not the topic's `message.type`. Messages of SDKs are always checked.
+        /// Refuses a classic client's message if its type is not the topic's `message.type`. Messages of SDKs are
+        /// always checked.
         check_message_type: bool = false, "enableTopicMessageTypeCheck", mutable;
         /// Maximum number of consumer groups.
         max_groups: usize = 200_000, "maxGroups", mutable, range(1..=10_000_000);
-        /// How long a broker that starts or becomes master waits for the cluster's catalog before it serves with the settings that it
-        /// has, ms. -1: for ever.
+        /// How long a broker that starts or becomes master waits for the cluster's catalog before it serves with the
+        /// settings that it has, ms. -1: for ever.
         catalog_wait_ms: i64 = 10_000, "catalogWaitMillis", range(-1..=86_400_000);
         /// Maximum number of stored offsets of consumer groups. A group has one for each queue.
         max_offsets: usize = 5_000_000, "maxOffsets", mutable, range(10..=100_000_000);
@@ -63,36 +64,40 @@ minimq_common::config! {
         max_in_flight_per_group: i64 = 1_000_000, "maxInFlightPerGroup", mutable, range(1..=100_000_000);
         /// Maximum number of messages in flight of all groups together. The default is at least `maxInFlightPerGroup`.
         max_in_flight: i64 = 10_000_000, "maxInFlight", mutable, range(1..=1_000_000_000), derived(|c| c.max_in_flight_per_group.max(10_000_000));
-        /// In topics of type `PRIORITY`, a higher number is a higher priority. With `false`, priority 0 is delivered first.
+        /// In topics of type `PRIORITY`, a higher number is a higher priority. With `false`, priority 0 is delivered
+        /// first.
         priority_order_asc: bool = true, "priorityOrderAsc", mutable;
-        /// Age up to which an open transaction uses no check while no producer can be asked, ms. After that, every check counts to
-        /// `transactionCheckMax`.
+        /// Age up to which an open transaction uses no check while no producer can be asked, ms. After that, every
+        /// check counts to `transactionCheckMax`.
         transaction_wait_ms: i64 = 43_200_000, "transactionWaitForProducerMillis", mutable, range(0..=31_536_000_000);
         /// Maximum number of queue locks. An ordered group in pull mode holds one lock for each queue.
         max_queue_locks: usize = 500_000, "maxQueueLocks", mutable, range(1..=100_000_000);
-        /// Maximum memory for large pending requests, bytes. These requests wait for messages, for their turn, or for another client.
+        /// Maximum memory for large pending requests, bytes. These requests wait for messages, for their turn, or for
+        /// another client.
         max_pending_request_bytes: ByteSize = ByteSize::mib(256), "maxPendingRequestBytes", mutable, range(ByteSize(1 << 16)..=ByteSize(1 << 40));
         /// Maximum memory for the members of groups and their subscriptions.
         max_subscription_bytes: ByteSize = ByteSize::mib(512), "maxSubscriptionBytes", mutable, range(ByteSize(1 << 16)..=ByteSize(1 << 40));
-        /// Rate at which the scrub reads the whole log again and again, to find damage in it, in the queues and in the index. Raise it if a
-        /// pass takes longer than messages are kept. 0 switches the scrub off.
+        /// Rate at which the scrub reads the whole log again and again, to find damage in it, in the queues and in the
+        /// index. Raise it if a pass takes longer than messages are kept. 0 switches the scrub off.
         scrub_bytes_per_second: ByteSize = ByteSize::mib(4), "scrubBytesPerSecond", mutable, range(ByteSize(0)..=ByteSize(1 << 34));
-        /// Maximum memory for recognising repeated sends on topics with `dedup.window`. At this limit, the busiest topics get shorter windows.
+        /// Maximum memory for recognising repeated sends on topics with `dedup.window`. At this limit, the busiest
+        /// topics get shorter windows.
         max_dedup_bytes: ByteSize = ByteSize::mib(128), "maxDedupBytes", mutable, range(ByteSize(1 << 12)..=ByteSize(1 << 35));
-        /// Mode of stock consumers that let the broker assign their queues: `PULL`, or `POP` for receive mode. `mqadmin group mode`
-        /// overrides this default.
+        /// Mode of stock consumers that let the broker assign their queues: `PULL`, or `POP` for receive mode.
+        /// `mqadmin group mode` overrides this default.
         default_message_request_mode: RequestMode = RequestMode::Pull, "defaultMessageRequestMode", mutable;
         /// Maximum number of administration requests that run at the same time.
         admin_concurrency: usize = 8, "adminConcurrency", range(1..=1024);
-        /// The broker refuses messages if more than this percentage of a disk is used. With 100, the broker refuses them only when no space
-        /// is left. Raise the limit on a large disk. In RocketMQ this is the system property `rocketmq.broker.diskSpaceWarningLevelRatio`.
+        /// The broker refuses messages if more than this percentage of a disk is used. With 100, the broker refuses
+        /// them only when no space is left. Raise the limit on a large disk. In RocketMQ this is the system property
+        /// `rocketmq.broker.diskSpaceWarningLevelRatio`.
         disk_space_warning_level_ratio: i32 = 90, "diskSpaceWarningLevelRatio", mutable, range(10..=100);
-        /// If more than this percentage of a disk is used, the oldest log files are deleted even if they have not expired. 100 means never.
-        /// Lower the limit if other programs need space on the same disk. In RocketMQ this is the system property
-        /// `rocketmq.broker.diskSpaceCleanForciblyRatio`.
+        /// If more than this percentage of a disk is used, the oldest log files are deleted even if they have not
+        /// expired. 100 means never. Lower the limit if other programs need space on the same disk. In RocketMQ this is
+        /// the system property `rocketmq.broker.diskSpaceCleanForciblyRatio`.
         disk_space_clean_forcibly_ratio: i32 = 85, "diskSpaceCleanForciblyRatio", mutable, range(10..=100);
-        /// File with the accounts for access control. The broker also reads the folder `acl` beside this file. If the default path has no
-        /// accounts, the broker looks below `rocketmqHome`, and then beside its configuration file.
+        /// File with the accounts for access control. The broker also reads the folder `acl` beside this file. If the
+        /// default path has no accounts, the broker looks below `rocketmqHome`, and then beside its configuration file.
         acl_file: PathBuf = "conf/plain_acl.yml".into(), "aclFile";
         /// Port for metrics; 0 chooses a free one.
         metrics_port: u16 = 5557, "metricsPromExporterPort", important;
@@ -100,13 +105,15 @@ minimq_common::config! {
         filter_server_access_key: Option<String> = None, "filterServerAccessKey";
         /// A filter server is removed if it has not registered for this time, ms.
         filter_server_expiry: u64 = 30_000, "filterServerExpiry", range(1_000..=600_000);
-        /// Account with which this broker signs its requests to other servers. A slave needs an admin account of its master.
+        /// Account with which this broker signs its requests to other servers. A slave needs an admin account of its
+        /// master.
         access_key: Option<String> = None, "accessKey";
         /// Secret of the account `accessKey`.
         secret_key: Option<String> = None, "secretKey", secret;
         /// TLS on the ports for clients and slaves: `disabled`, `permissive` or `enforcing`.
         tls_mode: String = "permissive".into(), "tls.server.mode";
-        /// Generates a certificate at start instead of reading certificate files. If `tls.server.certPath` is set, the default is `false`.
+        /// Generates a certificate at start instead of reading certificate files. If `tls.server.certPath` is set, the
+        /// default is `false`.
         tls_test_mode: bool = true, "tls.test.mode.enable", derived(|c| c.tls_cert.is_none());
         /// Certificate chain of the server, PEM.
         tls_cert: Option<PathBuf> = None, "tls.server.certPath";

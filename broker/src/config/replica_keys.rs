@@ -10,18 +10,19 @@ use super::{BrokerConfig, BrokerRole};
 minimq_common::config! {
     /// Keys of RocketMQ 5.x for replication.
     pub struct ReplicaKeys {
-        /// Requires that a send waits for all in-sync brokers. A `SYNC_MASTER` always waits for them. An `ASYNC_MASTER` refuses to start if
-        /// this is on.
-        all_ack: bool = false, "allAckInSyncStateSet";
-        /// Requires that queue locks are replicated before they are granted. A `SYNC_MASTER` always works that way. An `ASYNC_MASTER`
+        /// Requires that a send waits for all in-sync brokers. A `SYNC_MASTER` always waits for them. An `ASYNC_MASTER`
         /// refuses to start if this is on.
+        all_ack: bool = false, "allAckInSyncStateSet";
+        /// Requires that queue locks are replicated before they are granted. A `SYNC_MASTER` always works that way. An
+        /// `ASYNC_MASTER` refuses to start if this is on.
         strict_locks: bool = false, "lockInStrictMode";
-        /// How many brokers must have a message. A value above 1 needs `brokerRole=SYNC_MASTER`, and `minInSyncReplicas` must be at least
-        /// as high.
+        /// How many brokers must have a message. A value above 1 needs `brokerRole=SYNC_MASTER`, and
+        /// `minInSyncReplicas` must be at least as high.
         in_sync_replicas: usize = 1, "inSyncReplicas";
         /// Lets `minInSyncReplicas` be lower than `inSyncReplicas`.
         may_shrink: bool = false, "enableAutoInSyncReplicas";
-        /// After a power cut, a master gets its log back from its slaves. Needs `brokerRole=SYNC_MASTER` and `minInSyncReplicas=2`.
+        /// After a power cut, a master gets its log back from its slaves. Needs `brokerRole=SYNC_MASTER` and
+        /// `minInSyncReplicas=2`.
         restores: bool = false, "syncMasterFlushOffsetWhenStartup";
     }
 }

@@ -8,12 +8,12 @@ use super::BrokerConfig;
 minimq_common::config! {
     /// The sockets' keys.
     pub struct ServerKeys {
-        /// Port for clients. The broker also listens on this port minus 2 (the VIP channel), where it does not serve pulls. Change the port
-        /// to run several brokers on one machine. A change at run time is advertised in routes, but the broker listens on the old port
-        /// until it restarts.
+        /// Port for clients. The broker also listens on this port minus 2 (the VIP channel), where it does not serve
+        /// pulls. Change the port to run several brokers on one machine. A change at run time is advertised in routes,
+        /// but the broker listens on the old port until it restarts.
         listen_port: u16 = 10911, "listenPort", mutable;
-        /// The `HOST:PORT` at which RocketMQ's classic clients reach the proxies of this set, such as a balancer or a mapped port. Routes
-        /// from the proxy's port name the master's value. Each set needs its own.
+        /// The `HOST:PORT` at which RocketMQ's classic clients reach the proxies of this set, such as a balancer or a
+        /// mapped port. Routes from the proxy's port name the master's value. Each set needs its own.
         access_address: Option<AccessAddress> = None, "remotingAccessAddr", mutable;
         /// Threads that read and write frames.
         server_worker_threads: i64 = 8, "serverWorkerThreads", ignored("requests run on their connection's task; there are no thread pools");
@@ -77,7 +77,8 @@ impl BrokerConfig {
     /// Rejects `remotingAccessAddr` if `gatewayEnable` is off, because the address would have no effect.
     pub(crate) fn check_access_address(&self) -> Result<(), String> {
         if self.server.access_address.is_some() && !self.grpc.gateway_enable {
-            return Err("--advertise and remotingAccessAddr have no effect with gatewayEnable=false: remove one of them".to_owned());
+            return Err("--advertise and remotingAccessAddr have no effect with gatewayEnable=false: remove one of \
+                        them".to_owned());
         }
         Ok(())
     }

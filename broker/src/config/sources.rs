@@ -266,10 +266,12 @@ fn conflicts_with_altered_keys(
         let winner = assignments.iter().rfind(|other| other.setting.key == loser.setting.key)?;
         let reason = match (loser.layer, winner.layer) {
             (Layer::File, Layer::Altered) => {
-                "it has no effect, because `mqadmin broker alter` has changed the key: remove it from config/broker.properties in the store"
+                "it has no effect, because `mqadmin broker alter` has changed the key: remove it from \
+                 config/broker.properties in the store"
             }
             (Layer::Altered | Layer::FormerlyAltered, above) if above != loser.layer => {
-                "this change has no effect, because an option, a variable or the file of -c sets the key too: remove one of the two"
+                "this change has no effect, because an option, a variable or the file of -c sets the key too: remove \
+                 one of the two"
             }
             _ => return None,
         };

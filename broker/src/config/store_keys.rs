@@ -7,8 +7,8 @@ use super::values::{BrokerRole, FlushDiskType};
 minimq_common::config! {
     /// The store's keys.
     pub struct StoreKeys {
-        /// Folder of the store. The subfolder `config` contains topics, groups and offsets. Give each broker its own folder, on a disk with
-        /// room for the log.
+        /// Folder of the store. The subfolder `config` contains topics, groups and offsets. Give each broker its own
+        /// folder, on a disk with room for the log.
         store_path_root_dir: PathBuf = super::values::default_store_path(), "storePathRootDir", important;
         /// Folders of the log, separated by `,`. New files go to them in turn. Use one folder for each disk.
         store_path_commit_log: String = String::new(), "storePathCommitLog", important, derived(|c| c.store_path_root_dir.join("commitlog").display().to_string());
@@ -24,8 +24,8 @@ minimq_common::config! {
         abort_file: PathBuf = PathBuf::new(), "abortFile", ignored("always abort below storePathRootDir"), derived(|c| c.store_path_root_dir.join("abort"));
         /// Folders of the log that get no new files, separated by `,`. Use it for disks that will be removed.
         read_only_commit_log_store_paths: Option<String> = None, "readOnlyCommitLogStorePaths";
-        /// Size of a log file, bytes. A file must be larger than the largest message. Retention deletes only whole files, so on a small
-        /// disk lower the size before the first start.
+        /// Size of a log file, bytes. A file must be larger than the largest message. Retention deletes only whole
+        /// files, so on a small disk lower the size before the first start.
         mapped_file_size_commit_log: i64 = 1_073_741_824, "mappedFileSizeCommitLog";
         /// Size of a consume queue file, bytes. Each message takes 20 bytes.
         mapped_file_size_consume_queue: i64 = 6_000_000, "mappedFileSizeConsumeQueue";
@@ -44,7 +44,8 @@ minimq_common::config! {
         use_reentrant_lock_when_put_message: bool = true, "useReentrantLockWhenPutMessage", ignored("the append lock is of one kind");
         /// Flushes at regular intervals (`flushIntervalCommitLog`). If this is off, a send can start a flush earlier.
         flush_commit_log_timed: bool = true, "flushCommitLogTimed", mutable, important;
-        /// Interval between flushes of the consume queues, ms. After a crash, unflushed entries are rebuilt from the log.
+        /// Interval between flushes of the consume queues, ms. After a crash, unflushed entries are rebuilt from the
+        /// log.
         flush_interval_consume_queue: i64 = 1000, "flushIntervalConsumeQueue", mutable, range(0..=i64::MAX);
         /// Interval between searches for expired files, ms.
         clean_resource_interval: i64 = 10_000, "cleanResourceInterval", mutable, range(0..=i64::MAX);
@@ -71,8 +72,8 @@ minimq_common::config! {
         max_message_size: i64 = 4_194_304, "maxMessageSize", mutable, range(1..=16_000_000);
         /// Verifies the checksum of each message that crash recovery reads.
         check_crc_on_recover: bool = true, "checkCRCOnRecover";
-        /// Gives up a damaged message even if a member of the broker set that may have a sound copy does not answer. Otherwise the
-        /// broker waits for that member.
+        /// Gives up a damaged message even if a member of the broker set that may have a sound copy does not answer.
+        /// Otherwise the broker waits for that member.
         skip_damaged_records: bool = false, "skipDamagedRecords", mutable;
         /// If fewer 4 KiB pages than this are unflushed, they wait for a later flush, at most for
         /// `flushCommitLogThoroughInterval`.
@@ -84,7 +85,8 @@ minimq_common::config! {
         /// If fewer pages of a queue than this are unflushed, they wait for a later flush, at most for
         /// `flushConsumeQueueThoroughInterval`.
         flush_consume_queue_least_pages: i64 = 2, "flushConsumeQueueLeastPages", mutable, range(0..=i64::MAX);
-        /// Interval after which the log is flushed regardless of `flushCommitLogLeastPages`, ms. Default: `flushIntervalCommitLog`.
+        /// Interval after which the log is flushed regardless of `flushCommitLogLeastPages`, ms. Default:
+        /// `flushIntervalCommitLog`.
         flush_commit_log_thorough_interval: i64 = 500, "flushCommitLogThoroughInterval", mutable, derived(|c| c.flush_interval_commit_log), range(0..=i64::MAX);
         /// Interval for emptying the off-heap pool, ms.
         commit_commit_log_thorough_interval: i64 = 200, "commitCommitLogThoroughInterval", ignored("appends write the mapped file directly; there is no off-heap pool");
@@ -100,8 +102,8 @@ minimq_common::config! {
         max_transfer_bytes_on_message_in_disk: i64 = 262_144, "maxTransferBytesOnMessageInDisk", mutable, important, range(0..=i64::MAX);
         /// Maximum number of old messages in the answer to a pull. A consumer may ask for fewer.
         max_transfer_count_on_message_in_disk: i64 = 1024, "maxTransferCountOnMessageInDisk", mutable, important, range(0..=i64::MAX);
-        /// Size of the log's tail that is assumed to be cached, as a percentage of the machine's memory. Pulls treat messages in that tail
-        /// as new, and earlier ones as old. Lower it if other programs use much of the memory.
+        /// Size of the log's tail that is assumed to be cached, as a percentage of the machine's memory. Pulls treat
+        /// messages in that tail as new, and earlier ones as old. Lower it if other programs use much of the memory.
         access_message_in_memory_max_ratio: i32 = 40, "accessMessageInMemoryMaxRatio", mutable, important, range(0..=95);
         /// Keeps an index to find messages by key and id. Switch it off to save CPU time and disk space if nobody
         /// searches by key or unique id.
@@ -112,7 +114,8 @@ minimq_common::config! {
         max_index_num: i64 = 20_000_000, "maxIndexNum";
         /// Maximum number of results of a query by key.
         max_msgs_num_batch: i64 = 64, "maxMsgsNumBatch", mutable, range(0..=i64::MAX);
-        /// Makes crash recovery also read the log from the last flush of the index. Recovery takes longer, but no key is missing.
+        /// Makes crash recovery also read the log from the last flush of the index. Recovery takes longer, but no key
+        /// is missing.
         message_index_safe: bool = false, "messageIndexSafe", important;
         /// Port that slaves copy the log from.
         ha_listen_port: u16 = 10912, "haListenPort", ignored("always `listenPort` + 1, as in RocketMQ 4.9.8");
@@ -127,23 +130,24 @@ minimq_common::config! {
         ha_master_address: Option<String> = None, "haMasterAddress", important;
         /// A `SYNC_MASTER` does not wait for its slaves if all of them are more than this many bytes behind.
         ha_slave_fallbehind_max: i64 = 268_435_456, "haSlaveFallbehindMax", mutable, range(0..=i64::MAX);
-        /// `ASYNC_MASTER` answers a send without waiting for slaves. `SYNC_MASTER` waits until all in-sync slaves have the message, or
-        /// until one slave has it if all run RocketMQ. `SLAVE` replicates a master and refuses sends. Use `SYNC_MASTER` if acknowledged
-        /// messages must survive the loss of the master. With `enableControllerMode`, the default is a `SYNC_MASTER` that also answers
-        /// with success while no slave is in sync.
+        /// `ASYNC_MASTER` answers a send without waiting for slaves. `SYNC_MASTER` waits until all in-sync slaves have
+        /// the message, or until one slave has it if all run RocketMQ. `SLAVE` replicates a master and refuses sends.
+        /// Use `SYNC_MASTER` if acknowledged messages must survive the loss of the master. With `enableControllerMode`,
+        /// the default is a `SYNC_MASTER` that also answers with success while no slave is in sync.
         broker_role: BrokerRole = BrokerRole::AsyncMaster, "brokerRole", important, derived(|c| c.default_role());
-        /// Lets the name servers elect the master among the brokers with this `brokerName`. `brokerRole` then decides how this broker
-        /// answers sends once it is elected. A broker with the role `SLAVE` is never elected. The name servers need
-        /// `enableControllerInNamesrv`.
+        /// Lets the name servers elect the master among the brokers with this `brokerName`. `brokerRole` then decides
+        /// how this broker answers sends once it is elected. A broker with the role `SLAVE` is never elected. The name
+        /// servers need `enableControllerInNamesrv`.
         enable_controller_mode: bool = false, "enableControllerMode", important;
-        /// An elected `SYNC_MASTER` with `minInSyncReplicas` above 1 is replaced within about 2 s instead of 6 s. Turn it off on machines
-        /// that often stall for a second.
+        /// An elected `SYNC_MASTER` with `minInSyncReplicas` above 1 is replaced within about 2 s instead of 6 s. Turn
+        /// it off on machines that often stall for a second.
         quick_failover: bool = true, "quickFailover";
-        /// `HOST:PORT` of a balancer or a floating address that always leads to the elected master. RocketMQ's clients get it in their
-        /// routes, and so need no new route after a failover.
+        /// `HOST:PORT` of a balancer or a floating address that always leads to the elected master. RocketMQ's clients
+        /// get it in their routes, and so need no new route after a failover.
         master_address: Option<String> = None, "masterAddress";
-        /// Interval between heartbeats to the name servers with `enableControllerMode`, ms. The name servers consider a broker failed after
-        /// 5 s without a heartbeat. With `quickFailover` the default is 250, and a master is replaced after six intervals.
+        /// Interval between heartbeats to the name servers with `enableControllerMode`, ms. The name servers consider a
+        /// broker failed after 5 s without a heartbeat. With `quickFailover` the default is 250, and a master is
+        /// replaced after six intervals.
         broker_heartbeat_interval: u64 = 1000, "brokerHeartbeatInterval", mutable, range(50..=2000);
         /// `ASYNC_FLUSH` answers a send when the message is in memory, `SYNC_FLUSH` when it is on disk. Use
         /// `SYNC_FLUSH` if acknowledged messages must survive a power cut.
@@ -151,16 +155,16 @@ minimq_common::config! {
         /// How long a send waits for the disk with `SYNC_FLUSH`, ms. Then the answer says that the message was not
         /// flushed in time. Raise it if a slow disk causes such answers.
         sync_flush_timeout: i64 = 5000, "syncFlushTimeout", mutable, range(0..=i64::MAX);
-        /// Minimum number of brokers in sync, including the master. With fewer, a master refuses messages. Only
-        /// slaves of mini-MQ count. Set it to 2, with `SYNC_MASTER`, if every acknowledged message must be on two brokers.
+        /// Minimum number of brokers in sync, including the master. With fewer, a master refuses messages. Only slaves
+        /// of mini-MQ count. Set it to 2, with `SYNC_MASTER`, if every acknowledged message must be on two brokers.
         min_in_sync_replicas: usize = 1, "minInSyncReplicas", mutable, range(1..=64);
-        /// How long a slave may lag before it leaves the in-sync set, ms. A lagging slave can delay the sends to a `SYNC_MASTER` for this
-        /// long. Raise the limit if short network stalls remove slaves from the in-sync set. With `enableControllerMode` and without
-        /// `brokerRole`, the default is 2000. With `quickFailover` it is 1500. In an elected set, a slave that still answers gets at
-        /// least 2500.
+        /// How long a slave may lag before it leaves the in-sync set, ms. A lagging slave can delay the sends to a
+        /// `SYNC_MASTER` for this long. Raise the limit if short network stalls remove slaves from the in-sync set.
+        /// With `enableControllerMode` and without `brokerRole`, the default is 2000. With `quickFailover` it is 1500.
+        /// In an elected set, a slave that still answers gets at least 2500.
         ha_max_time_slave_not_catchup: u64 = 3000, "haMaxTimeSlaveNotCatchup", mutable, range(100..=600_000);
-        /// In an elected set, this broker's disk never counts as slow while its syncs take at most this long, ms. Raise it to accept a
-        /// slower kind of disk than the other members have. Sends then wait for that disk.
+        /// In an elected set, this broker's disk never counts as slow while its syncs take at most this long, ms. Raise
+        /// it to accept a slower kind of disk than the other members have. Sends then wait for that disk.
         ha_slow_sync_millis: i64 = 20, "haSlowSyncMillis", mutable, range(20..=2000);
         /// How long a send waits for a slave with `SYNC_MASTER`, ms. Then the answer says that the message was not
         /// copied in time. Raise it if a slow network causes such answers.
@@ -170,8 +174,8 @@ minimq_common::config! {
         message_delay_level: String = "1s 5s 10s 30s 1m 2m 3m 4m 5m 6m 7m 8m 9m 10m 20m 30m 1h 2h".into(), "messageDelayLevel";
         /// Interval for exporting the progress of delayed messages to `config/delayOffset.json`, ms.
         flush_delay_offset_interval: i64 = 10_000, "flushDelayOffsetInterval", mutable, range(0..=i64::MAX);
-        /// If the disk is nearly full, deletes the oldest messages before they expire, to make room for new ones. Switch it off if refusing
-        /// sends is better than losing old messages.
+        /// If the disk is nearly full, deletes the oldest messages before they expire, to make room for new ones.
+        /// Switch it off if refusing sends is better than losing old messages.
         clean_file_forcibly_enable: bool = true, "cleanFileForciblyEnable", mutable, important;
         /// Writes new files with zeros before they are used.
         warm_maped_file_enable: bool = false, "warmMapedFileEnable", ignored("files are always populated ahead of the append position");
@@ -216,11 +220,14 @@ minimq_common::config! {
         /// Maximum number of light queues.
         max_lmq_consume_queue_num: i64 = 20_000, "maxLmqConsumeQueueNum", ignored("there are no light queues");
         /// Delivers delayed messages without waiting for each.
-        enable_schedule_async_deliver: bool = false, "enableScheduleAsyncDeliver", ignored("one thread delivers delayed messages one by one, and retries after a failure");
+        enable_schedule_async_deliver: bool = false, "enableScheduleAsyncDeliver", ignored("one thread delivers \
+            delayed messages one by one, and retries after a failure");
         /// Maximum number of pending deliveries of delayed messages.
-        schedule_async_deliver_max_pending_limit: i64 = 2000, "scheduleAsyncDeliverMaxPendingLimit", ignored("one thread delivers delayed messages one by one, and retries after a failure");
+        schedule_async_deliver_max_pending_limit: i64 = 2000, "scheduleAsyncDeliverMaxPendingLimit", ignored("one \
+            thread delivers delayed messages one by one, and retries after a failure");
         /// Number of failures after which the delivery of delayed messages pauses.
-        schedule_async_deliver_max_resend_num2_blocked: i64 = 3, "scheduleAsyncDeliverMaxResendNum2Blocked", ignored("one thread delivers delayed messages one by one, and retries after a failure");
+        schedule_async_deliver_max_resend_num2_blocked: i64 = 3, "scheduleAsyncDeliverMaxResendNum2Blocked", ignored("one \
+            thread delivers delayed messages one by one, and retries after a failure");
     }
 }
 

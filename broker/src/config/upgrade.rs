@@ -18,12 +18,13 @@ use minimq_common::properties_file::{PropertiesFile, append_pair};
 use super::{BrokerConfig, FlushDiskType, WhenDiskFull};
 
 const IGNORE_LIST_FILE: &str = "config/ignored.properties";
-const IGNORE_LIST_HEADER: &str = "# Values that an earlier release ignored, and that could cost messages. Remove a line to let its value count. Keep this file.\n";
+const IGNORE_LIST_HEADER: &str = "# Values that an earlier release ignored, and that could cost messages. Remove a \
+    line to let its value count. Keep this file.\n";
 /// A store has this file once a broker has opened it, so its absence marks a new (or freshly restored) store.
 const LOCK_FILE: &str = "lock";
 
-pub(super) const REASON: &str = "it has no effect, because this store has run without it, and obeying it could cost messages. If you \
-    want it, remove its line from config/ignored.properties in the store, or use --set";
+pub(super) const REASON: &str = "it has no effect, because this store has run without it, and obeying it could cost \
+    messages. If you want it, remove its line from config/ignored.properties in the store, or use --set";
 
 /// Keys that determine where messages or users are stored, or how their files are read.
 const LAYOUT_KEYS: [&str; 14] = [

@@ -24,10 +24,11 @@ minimq_common::config! {
         authentication_enabled: bool = false, "authenticationEnabled";
         /// Checks that the policies of the authenticated user allow each request.
         authorization_enabled: bool = false, "authorizationEnabled";
-        /// A Super user, as JSON with `username` and `password`. The broker creates this user once, if it has no other administrator.
+        /// A Super user, as JSON with `username` and `password`. The broker creates this user once, if it has no other
+        /// administrator.
         initial_user: Option<String> = None, "initAuthenticationUser", secret;
-        /// The Super user that signs this broker's own requests, as JSON with `accessKey` and `secretKey`. The broker creates this user
-        /// once.
+        /// The Super user that signs this broker's own requests, as JSON with `accessKey` and `secretKey`. The broker
+        /// creates this user once.
         inner_client: Option<String> = None, "innerClientAuthenticationCredentials", secret;
         /// Converts the accounts of `aclFile` into users at start. Each account is converted only once.
         migrates: bool = false, "migrateAuthFromV1Enabled";
@@ -37,20 +38,22 @@ minimq_common::config! {
         authentication_white_list: String = String::new(), "authenticationWhitelist";
         /// Requests whose rights are not checked, in the format of `authenticationWhitelist`.
         authorization_white_list: String = String::new(), "authorizationWhitelist";
-        /// Proxies that the broker trusts to report a client's address, as a comma-separated list of addresses and CIDR blocks. Default:
-        /// this machine.
+        /// Proxies that the broker trusts to report a client's address, as a comma-separated list of addresses and CIDR
+        /// blocks. Default: this machine.
         trusted_proxies: Option<String> = None, "trustedProxies";
         /// Only Apache's `DefaultAuthenticationProvider` is accepted.
         authentication_provider: Option<String> = None, "authenticationProvider";
         /// Only Apache's `LocalAuthenticationMetadataProvider` is accepted.
         authentication_metadata: Option<String> = None, "authenticationMetadataProvider";
-        /// Only Apache's stateless and stateful strategies are accepted. The broker checks every request with either one.
+        /// Only Apache's stateless and stateful strategies are accepted. The broker checks every request with either
+        /// one.
         authentication_strategy: Option<String> = None, "authenticationStrategy";
         /// Only Apache's `DefaultAuthorizationProvider` is accepted.
         authorization_provider: Option<String> = None, "authorizationProvider";
         /// Only Apache's `LocalAuthorizationMetadataProvider` is accepted.
         authorization_metadata: Option<String> = None, "authorizationMetadataProvider";
-        /// Only Apache's stateless and stateful strategies are accepted. The broker checks every request with either one.
+        /// Only Apache's stateless and stateful strategies are accepted. The broker checks every request with either
+        /// one.
         authorization_strategy: Option<String> = None, "authorizationStrategy";
     }
 }
@@ -171,10 +174,12 @@ impl BrokerConfig {
     pub(super) fn check_user_keys(&self) -> Result<(), String> {
         let keys = &self.users;
         if keys.authorization_enabled && !keys.authentication_enabled {
-            return Err("authorizationEnabled=true needs authenticationEnabled=true: otherwise a client can name any user".to_owned());
+            return Err("authorizationEnabled=true needs authenticationEnabled=true: otherwise a client can name any \
+                        user".to_owned());
         }
         if self.broker.acl_enable && keys.authentication_enabled && !keys.authorization_enabled {
-            return Err("aclEnable=true with authenticationEnabled=true needs authorizationEnabled=true: otherwise no rights of users are checked".to_owned());
+            return Err("aclEnable=true with authenticationEnabled=true needs authorizationEnabled=true: otherwise no \
+                        rights of users are checked".to_owned());
         }
         let own = self.access_key.clone().zip(self.secret_key.clone());
         if own
@@ -189,7 +194,8 @@ impl BrokerConfig {
         let makes_users = !keys.configured_users()?.is_empty() || keys.migrates;
         if makes_users && !keys.authentication_enabled && !self.broker.acl_enable {
             return Err(format!(
-                "initAuthenticationUser, {INNER_CLIENT} and migrateAuthFromV1Enabled make users, but this broker would let everybody in: set authenticationEnabled=true and authorizationEnabled=true, or remove these keys"
+                "initAuthenticationUser, {INNER_CLIENT} and migrateAuthFromV1Enabled make users, but this broker would \
+                 let everybody in: set authenticationEnabled=true and authorizationEnabled=true, or remove these keys"
             ));
         }
         self.user_settings().map(drop)

@@ -121,7 +121,8 @@ impl Locking {
         });
         (queues.len() < requested).then(|| {
             Refusal::error(format!(
-                "the broker keeps {limit} locks (maxQueueLocks), and above {limit_for_unknown} it locks only queues that it has"
+                "the broker keeps {limit} locks (maxQueueLocks), and above {limit_for_unknown} it locks only queues \
+                 that it has"
             ))
         })
     }

@@ -115,7 +115,8 @@ impl Dedup {
                         .is_err()
                     {
                         let why = format!(
-                            "the commit log has had no room for {ROOM_TIMEOUT:?}: its disk is too slow, so try again later"
+                            "the commit log has had no room for {ROOM_TIMEOUT:?}: its disk is too slow, so try again \
+                             later"
                         );
                         appending.refuse(&Refusal::new(response::SYSTEM_BUSY, why), |_| true);
                     }

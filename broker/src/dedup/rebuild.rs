@@ -192,7 +192,10 @@ impl Dedup {
         let now_ms = self.clock.now_ms();
         for topic in topics {
             let topic = topic.as_ref();
-            tracing::warn!(topic, %error, "recent messages cannot be read, so their repeats are stored again (dedup.window)");
+            tracing::warn!(
+                topic, %error,
+                "recent messages cannot be read, so their repeats are stored again (dedup.window)"
+            );
             if let Some(window) = self.windows.lock().get_mut(topic) {
                 window.mark_incomplete_until(now_ms);
             }

@@ -119,12 +119,14 @@ impl Replication {
             return;
         }
         let problem = format!(
-            "this master lacks the confirmed messages that the slave at {peer} has from offset {at} on, as after a restore of its disk"
+            "this master lacks the confirmed messages that the slave at {peer} has from offset {at} on, as after a \
+             restore of its disk"
         );
         if self.has_confirmed_beyond(at) {
             if self.slaves.should_log_refusal(peer) {
                 tracing::error!(
-                    "{problem}. It has confirmed other messages since, so it goes on without that slave: see the slave's health"
+                    "{problem}. It has confirmed other messages since, so it goes on without that slave: see the \
+                     slave's health"
                 );
             }
             return;

@@ -34,8 +34,8 @@ use super::{
     CHUNK_LEN, RENEWALS_PER_LEASE, Replication, exchange, plain, port, read_log, read_log_or_zeros,
 };
 
-/// Interval of heartbeats while the slave waits for a higher confirmed offset: its consumers get a message at most this much
-/// later than those of the master.
+/// Interval of heartbeats while the slave waits for a higher confirmed offset: its consumers get a message at most this
+/// much later than those of the master.
 const CONFIRM_INTERVAL: Duration = Duration::from_millis(50);
 const LEAVE_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(200);
@@ -205,8 +205,8 @@ impl Replication {
                         drop(eviction);
                         if let Err(error) = self.restore(stream).await {
                             tracing::error!(
-                                "cannot copy the end of the log back from a slave after a power cut: {error}. Trying again; with \
-                                 minInSyncReplicas=1 this master goes on without these messages"
+                                "cannot copy the end of the log back from a slave after a power cut: {error}. Trying \
+                                 again; with minInSyncReplicas=1 this master goes on without these messages"
                             );
                         }
                         return Err(restores.into());
@@ -321,8 +321,8 @@ impl Replication {
         let mut confirmed = i64::MAX;
         users.send_if_changed(&mut writer).await?;
         if framed {
-            // The slave acknowledges this heartbeat. Without it, a slave that lacks nothing would join the in-sync set only
-            // after the next message.
+            // The slave acknowledges this heartbeat. Without it, a slave that lacks nothing would join the in-sync set
+            // only after the next message.
             confirmed = self
                 .send_chunk(&mut writer, at, Bytes::new(), framed)
                 .await?;
@@ -395,7 +395,8 @@ impl Replication {
         }
     }
 
-    /// Sends the bytes of the log at offset `at`; without bytes, a heartbeat. Returns the confirmed offset that was sent along.
+    /// Sends the bytes of the log at offset `at`; without bytes, a heartbeat. Returns the confirmed offset that was
+    /// sent along.
     async fn send_chunk(
         &self,
         writer: &mut WriteHalf<'_>,

@@ -94,8 +94,8 @@ impl Replication {
             schedule_log_truncation(&self.store, PhysicalOffset(truncate_at), quarantine_kind)?;
         let quarantine_path = quarantine_path.unwrap_or_default();
         tracing::warn!(
-            "the log of this slave differs from its master's from offset {truncate_at} on: the master has lost these messages. \
-             The slave keeps them in {}, removes them from its log and restarts",
+            "the log of this slave differs from its master's from offset {truncate_at} on: the master has lost these \
+             messages. The slave keeps them in {}, removes them from its log and restarts",
             quarantine_path.display()
         );
         Ok(())
@@ -459,8 +459,8 @@ impl Follower<'_> {
             LogMismatch::Lost(at) => replication.truncate_diverged_records(at, i64::MAX, policy),
             LogMismatch::Deleted { first, end } => {
                 tracing::warn!(
-                    "the slave was away for longer than its master keeps messages (the slave's log ends at {end}, the master's begins \
-                     at {first}): it deletes its log and copies the master's from the beginning"
+                    "the slave was away for longer than its master keeps messages (the slave's log ends at {end}, the \
+                     master's begins at {first}): it deletes its log and copies the master's from the beginning"
                 );
                 Ok(replication.store.log_store().begin_anew()?)
             }

@@ -90,9 +90,9 @@ impl LoggedProblems {
                 "behind"
             };
             tracing::warn!(
-                "the clock of this broker is {} s {side} that of the name server {server}. Elections do not depend on it, but \
-                 delayed messages, searches by time and retention go by the brokers' clocks: synchronise the clocks, by NTP for \
-                 instance",
+                "the clock of this broker is {} s {side} that of the name server {server}. Elections do not depend on \
+                 it, but delayed messages, searches by time and retention go by the brokers' clocks: synchronise the \
+                 clocks, by NTP for instance",
                 skew_ms / 1000
             );
         }
@@ -209,7 +209,8 @@ impl Replication {
                 code: response::REQUEST_CODE_NOT_SUPPORTED,
                 ..
             }) => Reply::Refused(format!(
-                "enableControllerMode=true, but the name server {server} elects no masters: start it with enableControllerInNamesrv=true"
+                "enableControllerMode=true, but the name server {server} elects no masters: start it with \
+                 enableControllerInNamesrv=true"
             )),
             Err(PeerError::Refused { remark, .. }) => Reply::Refused(format!(
                 "the name server {server} refuses this broker as a member of {}: {remark}",

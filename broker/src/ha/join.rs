@@ -215,15 +215,16 @@ impl Replication {
         };
         if master_is_outdated && self.role.uses_elections() {
             return Err(JoinError::Refused(format!(
-                "the slave knows epoch {}, and the master's is {}: it had a configured role before, or belongs to another set. If its \
-                 messages are of this set, run `mqadmin broker elect {}`: the next epoch is above both",
+                "the slave knows epoch {}, and the master's is {}: it had a configured role before, or belongs to \
+                 another set. If its messages are of this set, run `mqadmin broker elect {}`: the next epoch is above \
+                 both",
                 join.newest_epoch, epoch_state.newest_seen, self.identity.name
             )));
         }
         if master_is_outdated {
             return Err(JoinError::Refused(format!(
-                "a slave was promoted to master after {}, whose epoch is {}; this slave knows epoch {}. Stop the old master, and \
-                 start it with brokerRole=SLAVE and a brokerId of its own",
+                "a slave was promoted to master after {}, whose epoch is {}; this slave knows epoch {}. Stop the old \
+                 master, and start it with brokerRole=SLAVE and a brokerId of its own",
                 self.identity.address, epoch_state.newest_seen, join.newest_epoch
             )));
         }
@@ -247,8 +248,9 @@ impl Replication {
             .map(|member| member.broker_id)
             .collect();
         JoinError::Refused(format!(
-            "the master had a power cut, and needs its last messages from a slave that was in sync (brokerId {ids:?}): start \
-             one with its store. If all of them are lost, set minInSyncReplicas=1 on the master until this slave is in sync"
+            "the master had a power cut, and needs its last messages from a slave that was in sync (brokerId {ids:?}): \
+             start one with its store. If all of them are lost, set minInSyncReplicas=1 on the master until this slave \
+             is in sync"
         ))
     }
 
@@ -277,7 +279,8 @@ impl Replication {
         if !may_replicate(self.access.as_deref(), peer.ip(), Some(account)) {
             return Err(format!(
                 "access control is on, and the slave does not use an admin account of the master (accessKey={}): set \
-                 accessKey and secretKey on the slave (with ACL 2.0, innerClientAuthenticationCredentials), or add {} to globalWhiteRemoteAddresses on the master",
+                 accessKey and secretKey on the slave (with ACL 2.0, innerClientAuthenticationCredentials), or add {} \
+                 to globalWhiteRemoteAddresses on the master",
                 join.access_key,
                 peer.ip()
             ));
@@ -301,8 +304,8 @@ impl Replication {
         let own_size = self.store.log().file_size();
         if let Some(size) = join.log_file_size.filter(|size| *size != own_size) {
             return Err(format!(
-                "the slave has mappedFileSizeCommitLog={size}, the master {own_size}: start the slave with the master's \
-                 mappedFileSizeCommitLog and an empty store"
+                "the slave has mappedFileSizeCommitLog={size}, the master {own_size}: start the slave with the \
+                 master's mappedFileSizeCommitLog and an empty store"
             ));
         }
         Ok(())

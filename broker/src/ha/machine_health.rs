@@ -117,7 +117,8 @@ impl Replication {
         match fault {
             MachineFault::HungDisk => {
                 let reason = format!(
-                    "{disk} hangs: a write has not finished within {} s. Check the volume, and whether its file system is frozen",
+                    "{disk} hangs: a write has not finished within {} s. Check the volume, and whether its file system \
+                     is frozen",
                     HUNG_AFTER_MS / 1000
                 );
                 Problem::new(Impact::NotReady, ProblemKind::Disk, reason)
@@ -128,16 +129,17 @@ impl Replication {
                     false => (Impact::NotReady, "It is out of the in-sync set"),
                 };
                 let reason = format!(
-                    "{disk} is slow: sends have waited over five times as long for its syncs as for those of the other members. {effect}. \
-                     Check the volume and its other users; the member is trusted again 30 s to 8 min after its last slow syncs. \
-                     To accept a slower kind of disk, start this member with `--set haSlowSyncMillis=MS`, above the time of its syncs"
+                    "{disk} is slow: sends have waited over five times as long for its syncs as for those of the other \
+                     members. {effect}. Check the volume and its other users; the member is trusted again 30 s to 8 \
+                     min after its last slow syncs. To accept a slower kind of disk, start this member with `--set \
+                     haSlowSyncMillis=MS`, above the time of its syncs"
                 );
                 Problem::new(impact, ProblemKind::Disk, reason)
             }
             MachineFault::Unreachable => {
                 let reason = format!(
-                    "the other members could not reach this broker at {} while it was master, so another one was elected. \
-                     Check the firewall and the network of this machine",
+                    "the other members could not reach this broker at {} while it was master, so another one was \
+                     elected. Check the firewall and the network of this machine",
                     self.identity.ha_address
                 );
                 Problem::new(Impact::Degraded, ProblemKind::Replication, reason)

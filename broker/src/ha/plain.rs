@@ -56,19 +56,19 @@ pub(crate) enum BadOffset {
     #[error("it requests offset {0}; only offsets from 0 on exist, so it is not a slave")]
     Negative(i64),
     #[error(
-        "it has the log up to {requested}, this broker only up to {end}: it has messages that this broker lost, or messages \
-         of another master. Keep its store folder if you need them, and start it with an empty one"
+        "it has the log up to {requested}, this broker only up to {end}: it has messages that this broker lost, or \
+         messages of another master. Keep its store folder if you need them, and start it with an empty one"
     )]
     Beyond { requested: i64, end: i64 },
     #[error(
-        "it has the log up to {requested}, but this broker has deleted its log up to {first}: the slave was away for longer \
-         than messages are kept. Start it with an empty store folder"
+        "it has the log up to {requested}, but this broker has deleted its log up to {first}: the slave was away for \
+         longer than messages are kept. Start it with an empty store folder"
     )]
     Deleted { requested: i64, first: i64 },
     #[error(
-        "it has the log up to {requested}, but this broker's log ended at {end_at_start} when the broker started, and since \
-         then it has not sent that much to this address: the slave may have messages that this broker lost. Start the slave \
-         with an empty store folder; or, if only its address has changed, restart this broker"
+        "it has the log up to {requested}, but this broker's log ended at {end_at_start} when the broker started, and \
+         since then it has not sent that much to this address: the slave may have messages that this broker lost. \
+         Start the slave with an empty store folder; or, if only its address has changed, restart this broker"
     )]
     MayHaveDiverged { requested: i64, end_at_start: i64 },
 }

@@ -107,8 +107,8 @@ impl Replication {
             _ => "",
         };
         tracing::error!(
-            "{reason}. Its messages are on one disk only{effect_on_sends}. To have slaves, free that port and start the broker again, or \
-             choose another listenPort"
+            "{reason}. Its messages are on one disk only{effect_on_sends}. To have slaves, free that port and start \
+             the broker again, or choose another listenPort"
         );
         self.slaves.set_listen_error(reason);
     }

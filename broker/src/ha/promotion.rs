@@ -75,8 +75,8 @@ impl Replication {
     ) -> Result<PromotionOutcome, Refusal> {
         if self.role.uses_elections() {
             return Err(Refusal::error(
-                "the name servers elect the master of this broker's set (enableControllerMode): ask them, with `mqadmin broker elect \
-                 BROKERNAME`",
+                "the name servers elect the master of this broker's set (enableControllerMode): ask them, with \
+                 `mqadmin broker elect BROKERNAME`",
             ));
         }
         let Ok(_one_at_a_time) = self.role.promotion_lock.try_lock() else {
@@ -147,8 +147,8 @@ impl Replication {
         let old_master = old_master.or_else(|| self.role.files.last_master());
         if old_master.is_none() && !force {
             return Err(Refusal::error(format!(
-                "{NO_MASTER}, so it may lack messages and cannot tell that master to follow. Start the master; or, if it will not \
-                 come back, use --force"
+                "{NO_MASTER}, so it may lack messages and cannot tell that master to follow. Start the master; or, if \
+                 it will not come back, use --force"
             )));
         }
         Ok(old_master
@@ -179,8 +179,9 @@ impl Replication {
                     }
                     Err(why) => {
                         return Err(Refusal::error(format!(
-                            "the master at {address} is there and does not hand over: {why}. Stop that one first; or, if it \
-                             cannot be stopped, use --force: what it takes until it hears of its new master is put aside there"
+                            "the master at {address} is there and does not hand over: {why}. Stop that one first; or, \
+                             if it cannot be stopped, use --force: what it takes until it hears of its new master is \
+                             put aside there"
                         )));
                     }
                 }
@@ -194,8 +195,8 @@ impl Replication {
                 .is_some_and(|epoch_state| !epoch_state.intact) =>
             {
                 return Err(Refusal::error(
-                    "a power cut or damage may have taken the end of this slave's log, and it has not caught up since. Start the \
-                     master, or elect another member; or use --force and lose those messages",
+                    "a power cut or damage may have taken the end of this slave's log, and it has not caught up since. \
+                     Start the master, or elect another member; or use --force and lose those messages",
                 ));
             }
             _ => self.refuse_if_peer_is_ahead().await?,
@@ -374,8 +375,8 @@ impl Replication {
             };
             if is_ahead {
                 return Err(Refusal::error(format!(
-                    "the broker at {address} has the log up to {} (epoch {}), this one only up to {end} (epoch {epoch}): elect \
-                     that one, or use --force and lose what is missing here",
+                    "the broker at {address} has the log up to {} (epoch {}), this one only up to {end} (epoch \
+                     {epoch}): elect that one, or use --force and lose what is missing here",
                     other.log_end, other.epoch
                 )));
             }
@@ -404,8 +405,8 @@ impl Replication {
                 Ok(_) => break,
                 Err(HandOverError::Refused(why)) if logged_refusal.as_ref() != Some(&why) => {
                     tracing::error!(
-                        "the broker at {address} was master before this one, and does not follow it: {why}. Stop it, or there are \
-                         two masters"
+                        "the broker at {address} was master before this one, and does not follow it: {why}. Stop it, \
+                         or there are two masters"
                     );
                     logged_refusal = Some(why);
                 }

@@ -56,35 +56,36 @@ pub(super) enum LogMismatch {
     #[error("it lost its log from offset {0} on, which this slave still has")]
     Lost(i64),
     #[error(
-        "it lacks the confirmed messages that this slave has from offset {0} on, as after a restore of its disk. This slave keeps \
-         them, and copies nothing. If this lasts, choose what to lose: make this slave master with `mqadmin broker elect HOST:PORT \
-         --force`, or move its store away and start it with an empty one"
+        "it lacks the confirmed messages that this slave has from offset {0} on, as after a restore of its disk. This \
+         slave keeps them, and copies nothing. If this lasts, choose what to lose: make this slave master with \
+         `mqadmin broker elect HOST:PORT --force`, or move its store away and start it with an empty one"
     )]
     LacksConfirmed(i64),
     #[error(
-        "its log differs from this slave's from offset {at} on. That concerns {len} bytes here, more than a crash can explain: one \
-         of both may have the store of another broker set. Check storePathRootDir of both. If the master's is right, keep this store \
-         if you need its messages, and start the slave with an empty one"
+        "its log differs from this slave's from offset {at} on. That concerns {len} bytes here, more than a crash can \
+         explain: one of both may have the store of another broker set. Check storePathRootDir of both. If the \
+         master's is right, keep this store if you need its messages, and start the slave with an empty one"
     )]
     DivergedTooFar { at: i64, len: i64 },
     #[error(
         "its log has nothing in common with this slave's: one of both may have the store of another broker set. Check \
-         storePathRootDir of both. If the master's is right, keep this store if you need its messages, and start the slave with an \
-         empty one"
+         storePathRootDir of both. If the master's is right, keep this store if you need its messages, and start the \
+         slave with an empty one"
     )]
     Unrelated,
     /// The logs differ at the master's first offset, and no common epoch shows whether they were equal before it.
     #[error(
-        "its log begins at offset {0}, differs from this slave's from there on, and shares no epoch with it. Either this slave has \
-         lost its file `epochs` or `checkpoint`, or one of both has the store of another broker set. Check storePathRootDir of both. \
-         If the master's is right, keep this store if you need its messages, and start the slave with an empty one"
+        "its log begins at offset {0}, differs from this slave's from there on, and shares no epoch with it. Either \
+         this slave has lost its file `epochs` or `checkpoint`, or one of both has the store of another broker set. \
+         Check storePathRootDir of both. If the master's is right, keep this store if you need its messages, and start \
+         the slave with an empty one"
     )]
     DiffersFromStart(i64),
     #[error("its log begins at {first}, after the end of this slave's log, {end}")]
     Deleted { first: i64, end: i64 },
     #[error(
-        "its log ends at {theirs}, before this slave's log begins ({first}): it may have lost its disk. Copy this store to it \
-         before you do anything else, or start the slave with an empty one if nobody needs these messages"
+        "its log ends at {theirs}, before this slave's log begins ({first}): it may have lost its disk. Copy this \
+         store to it before you do anything else, or start the slave with an empty one if nobody needs these messages"
     )]
     Emptied { theirs: i64, first: i64 },
 }

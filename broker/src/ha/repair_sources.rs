@@ -194,8 +194,8 @@ impl<'a> RepairSources<'a> {
         // error, since the disk may recover.
         match may_block(|| read_local(self.store, first_chunk(&damaged_range))) {
             Err(error) if part.state == DamageState::Waiting => RepairAction::Wait(format!(
-                "the log cannot be read from offset {} to {} ({error}), and no other broker has a copy. Check the disk. If the \
-                 error lasts, set skipDamagedRecords=true, which gives up these messages",
+                "the log cannot be read from offset {} to {} ({error}), and no other broker has a copy. Check the \
+                 disk. If the error lasts, set skipDamagedRecords=true, which gives up these messages",
                 damaged_range.start, damaged_range.end
             )),
             _ => RepairAction::GiveUp,
@@ -274,7 +274,8 @@ impl<'a> RepairSources<'a> {
         }))
     }
 
-    /// The offset below which `part` is safe to copy from a member, because its log has not diverged from the local one.
+    /// The offset below which `part` is safe to copy from a member, because its log has not diverged from the local
+    /// one.
     async fn common_end(
         &self,
         address: &str,

@@ -32,7 +32,8 @@ use super::{CHUNK_LEN, Replication, blocking, read_log};
 /// connect once a second. This must be shorter than [`TIMEOUT`], after which a slave gives up on its offer.
 const OFFER_WINDOW: Duration = Duration::from_secs(3);
 
-/// How long a master that may work alone waits for the first slave. A slave asks the name servers for its master every 5 s.
+/// How long a master that may work alone waits for the first slave. A slave asks the name servers for its master every
+/// 5 s.
 const FIRST_OFFER_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
@@ -78,7 +79,8 @@ impl Replication {
         Ok(())
     }
 
-    /// Saves which slaves are in sync: after a power cut, only they are sure to have all acknowledged messages. Waits for the disk.
+    /// Saves which slaves are in sync: after a power cut, only they are sure to have all acknowledged messages. Waits
+    /// for the disk.
     pub(crate) fn save_in_sync_set(&self) -> Result<(), StoreError> {
         if self.role.uses_elections() || self.config.get().is_slave() || self.log.must_restore() {
             return Ok(());
@@ -164,12 +166,14 @@ impl Replication {
             return Err(ended);
         };
         tracing::warn!(
-            "a power cut or a restore of its disk had removed the log from offset {end} to {new_end}: copied it back from a slave"
+            "a power cut or a restore of its disk had removed the log from offset {end} to {new_end}: copied it back \
+             from a slave"
         );
         Ok(())
     }
 
-    /// The slave's side: describes its log, and sends it if the master wants it. The master closes the connection in any case.
+    /// The slave's side: describes its log, and sends it if the master wants it. The master closes the connection in
+    /// any case.
     pub(super) async fn offer_log(&self, stream: &mut LogStream) -> Result<(), CopyError> {
         let (mut reading, mut writing) = tokio::io::split(stream);
         let mut write = async move |frame: Frame| {

@@ -365,8 +365,8 @@ impl RoleMachine {
                 Event::Pause { .. } | Event::Resume | Event::Yield { .. } | Event::Promote { .. },
             ) => {
                 return Err(
-                    "the name servers elect the master of this broker's set (enableControllerMode), and the other broker does not know \
-                     it: set the same on both",
+                    "the name servers elect the master of this broker's set (enableControllerMode), and the other \
+                     broker does not know it: set the same on both",
                 );
             }
             _ => Vec::new(),
@@ -529,7 +529,8 @@ impl RoleMachine {
             }
             (_, Event::Replaced { .. }) => {
                 return Err(
-                    "this broker has a configured role, and the other one was elected: set the same enableControllerMode on both",
+                    "this broker has a configured role, and the other one was elected: set the same \
+                     enableControllerMode on both",
                 );
             }
             _ => Vec::new(),

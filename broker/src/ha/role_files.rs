@@ -32,13 +32,13 @@ pub(crate) enum RoleError {
         source: std::io::Error,
     },
     #[error(
-        "{path}: {key} is missing or wrong. The file says whether this broker is a master or a slave; delete it to have \
-         brokerRole and brokerId of the configuration count, if no other broker is master in its place"
+        "{path}: {key} is missing or wrong. The file says whether this broker is a master or a slave; delete it to \
+         have brokerRole and brokerId of the configuration count, if no other broker is master in its place"
     )]
     Damaged { path: PathBuf, key: &'static str },
     #[error(
-        "the store belongs to the broker set {theirs}, but this broker has brokerName={own}: correct storePathRootDir or brokerName, \
-         or use an empty store. To rename the whole set, delete {path} on each of its brokers"
+        "the store belongs to the broker set {theirs}, but this broker has brokerName={own}: correct storePathRootDir \
+         or brokerName, or use an empty store. To rename the whole set, delete {path} on each of its brokers"
     )]
     WrongBrokerSet {
         path: PathBuf,
@@ -226,8 +226,8 @@ impl RoleFiles {
         if let Some(assigned) = assigned {
             if files.needs_role_file(&assigned) {
                 tracing::warn!(
-                    "by `mqadmin broker elect` this broker has brokerRole={} and brokerId={}, not what its configuration says: \
-                     see {}",
+                    "by `mqadmin broker elect` this broker has brokerRole={} and brokerId={}, not what its \
+                     configuration says: see {}",
                     assigned.role.text(),
                     assigned.id,
                     files.role_path.display()

@@ -16,7 +16,8 @@
 //!
 //! * An epoch has one master.
 //! * Two brokers never acknowledge messages at the same time.
-//! * What was acknowledged is in the log and in the tables of each later master, unless all brokers in sync lost their page cache.
+//! * What was acknowledged is in the log and in the tables of each later master, unless all brokers in sync lost their
+//!   page cache.
 //! * Brokers that have applied the same records have the same tables.
 //! * A queue has at most one lock holder.
 //!

@@ -82,7 +82,8 @@ impl Replication {
         let backlog = state.backlog_since?.elapsed();
         (backlog > limit).then(|| {
             format!(
-                "this slave is behind its master: it has not reached the end of the log for {} s. Check its network and disk",
+                "this slave is behind its master: it has not reached the end of the log for {} s. Check its network \
+                 and disk",
                 backlog.as_secs()
             )
         })

@@ -150,7 +150,8 @@ impl Replication {
         });
         if lowered > 0 {
             tracing::warn!(
-                "{lowered} offsets of groups lay beyond the ends of their queues: they are set back, so that no message is skipped"
+                "{lowered} offsets of groups lay beyond the ends of their queues: they are set back, so that no \
+                 message is skipped"
             );
         }
     }
@@ -238,7 +239,8 @@ impl Replication {
         let delays = delays.and_then(|answer| self.apply_delay_offsets(&answer, true));
         if let Err(error) = topics.and(groups).and(offsets).and(delays) {
             tracing::warn!(
-                "the master has stepped down, and its last changes of topics, groups and offsets were not copied: {error}"
+                "the master has stepped down, and its last changes of topics, groups and offsets were not copied: \
+                 {error}"
             );
         }
     }
@@ -304,7 +306,8 @@ impl Replication {
         // lost its table counts from 0 again, and has not deleted the missing topics.
         if version.counter > local_version.counter {
             let deleted = local_topics.iter().map(|topic| &topic.topic_name);
-            // No master deletes a system topic, but some do not list them all: RocketMQ leaves out that of half messages.
+            // No master deletes a system topic, but some do not list them all: RocketMQ leaves out that of half
+            // messages.
             let deleted = deleted
                 .filter(|topic| !topics.contains_key(*topic) && !name::is_system_topic(topic));
             self.delete_queues(deleted.cloned().collect(), end).await?;

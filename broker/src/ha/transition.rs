@@ -165,11 +165,13 @@ impl Role {
         let wants_quick = config.is_given("quickFailover") && config.get().store.quick_failover;
         if answers_early && self.uses_elections() {
             Some(
-                "with brokerRole=ASYNC_MASTER, a failover loses the acknowledged messages that no slave has copied yet: remove that key",
+                "with brokerRole=ASYNC_MASTER, a failover loses the acknowledged messages that no slave has copied \
+                 yet: remove that key",
             )
         } else if wants_quick && self.files.is_electable() && !self.quick_failover {
             Some(
-                "quickFailover=true has no effect: start the broker with enableControllerMode=true and minInSyncReplicas=2, or remove that key",
+                "quickFailover=true has no effect: start the broker with enableControllerMode=true and \
+                 minInSyncReplicas=2, or remove that key",
             )
         } else {
             None
@@ -316,7 +318,8 @@ impl Replication {
             }
             Action::Drain => {
                 tracing::info!(
-                    "this master hands over: it stops, it cannot write, its disk is slow, or an administrator wants another one"
+                    "this master hands over: it stops, it cannot write, its disk is slow, or an administrator wants \
+                     another one"
                 );
                 // Writes are blocked, so this end of the log is final.
                 let end = self.store.log_store().settled_end();
@@ -564,8 +567,8 @@ impl Replication {
         }
     }
 
-    /// Before a broker stops: an elected master that has a successor hands over, and clients with an old route are served until they
-    /// have the new one.
+    /// Before a broker stops: an elected master that has a successor hands over, and clients with an old route are
+    /// served until they have the new one.
     pub(crate) async fn drain_clients(self: &Arc<Self>) {
         self.role.is_stopping.store(true, Ordering::Relaxed);
         let epoch = self.role.epoch();
@@ -599,7 +602,7 @@ impl Replication {
 
 pub(crate) fn duplicate_master_message(other: &str) -> String {
     format!(
-        "the broker at {other} has the name of this one and is master too: clients reach now one, now the other. Give them \
-         different brokerNames, or make one the slave of the other"
+        "the broker at {other} has the name of this one and is master too: clients reach now one, now the other. Give \
+         them different brokerNames, or make one the slave of the other"
     )
 }

@@ -17,7 +17,8 @@ use crate::selector::PullFilter;
 use crate::selector::PullMatcher;
 use crate::services::Broker;
 
-/// Time budget of `fill_oldest_message_ages`. The largest lags are read first, so the ages of smaller lags may stay unknown.
+/// Time budget of `fill_oldest_message_ages`. The largest lags are read first, so the ages of smaller lags may stay
+/// unknown.
 const TIMEOUT: Duration = Duration::from_millis(800);
 /// If more queues than this lag in total, each measurement gets an equal share of this number, and reads only its
 /// queues with the largest lag.

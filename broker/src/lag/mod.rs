@@ -15,7 +15,8 @@ use crate::state::MAX_QUEUES;
 
 pub(crate) use age::fill_oldest_message_ages;
 
-/// Topics a group consumes: those it has offsets for, those its members subscribe now, and its retry topic if messages wait there.
+/// Topics a group consumes: those it has offsets for, those its members subscribe now, and its retry topic if messages
+/// wait there.
 pub(crate) fn topics_of(broker: &Broker, group: &str) -> BTreeSet<String> {
     let mut topics: BTreeSet<_> = broker.offsets.topics_of(group).into_iter().collect();
     topics.extend(broker.clients.topics_of(group));
@@ -23,8 +24,8 @@ pub(crate) fn topics_of(broker: &Broker, group: &str) -> BTreeSet<String> {
     topics
 }
 
-/// Whether the group is online but broadcasts, or no longer subscribes to `topic`. A retry topic with unfinished messages still counts
-/// as subscribed, since consumers in receive (pop) mode need not name it.
+/// Whether the group is online but broadcasts, or no longer subscribes to `topic`. A retry topic with unfinished
+/// messages still counts as subscribed, since consumers in receive (pop) mode need not name it.
 pub(crate) fn has_unsubscribed(broker: &Broker, group: &str, topic: &str) -> bool {
     broker.clients.commits_in(group, topic) == Some(false)
         && broker.receives.unfinished_retry_topic(group).as_deref() != Some(topic)

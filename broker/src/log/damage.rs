@@ -33,9 +33,9 @@ impl Log {
 
 pub(crate) fn awaiting_repair_message(damaged_range: &Range<i64>) -> String {
     format!(
-        "the log is damaged from offset {} to {}, and a member of this broker's set that may have a sound copy does not answer. \
-         Start the name servers and the other members. If those members are gone for good, \
-         set skipDamagedRecords=true, which gives up the damaged messages",
+        "the log is damaged from offset {} to {}, and a member of this broker's set that may have a sound copy does \
+         not answer. Start the name servers and the other members. If those members are gone for good, set \
+         skipDamagedRecords=true, which gives up the damaged messages",
         damaged_range.start, damaged_range.end
     )
 }

@@ -118,12 +118,16 @@ fn accept_or_quarantine(name: &str, path: &Path, log: &StoreLog, config: &Broker
         } else {
             ""
         };
-        tracing::warn!(path = %path.display(), "the file is not as this broker exported it: its content replaces the table{unless}");
+        tracing::warn!(
+            path = %path.display(),
+            "the file is not as this broker exported it: its content replaces the table{unless}"
+        );
         return true;
     };
     let quarantine_path = path.with_extension("json.refused");
     let _ = std::fs::copy(path, &quarantine_path);
-    tracing::error!(path = %path.display(), "the file is not used ({reason}): the table comes from the journal, and the file is kept as {}", quarantine_path.display());
+    tracing::error!(path = %path.display(), "the file is not used ({reason}): the table comes from the journal, and \
+        the file is kept as {}", quarantine_path.display());
     false
 }
 
@@ -133,7 +137,8 @@ fn edit_refusal(log: &StoreLog, config: &BrokerConfig) -> Option<&'static str> {
         // Damage looks like an edit, and would replace the intact tables of all replicas if this broker were
         // elected.
         (log.has_epochs() && log.exports.has_checksums()).then_some(
-            "it is damaged or was edited, and a set with elections takes changes only from requests such as those of mqadmin",
+            "it is damaged or was edited, and a set with elections takes changes only from requests such as those of \
+             mqadmin",
         )
     } else {
         (config.is_slave() && log.exports.has_checksum_file())

@@ -129,8 +129,8 @@ impl Scrub {
         let recent = fault_count(store).saturating_sub(self.cleared_faults.load(Ordering::Relaxed));
         (recent > 0).then(|| {
             format!(
-                "queues or index were damaged and are rebuilt from the log (faults: {recent}; the scrub has {} bytes left in its pass). \
-                 Check the disk; the broker's log has the details",
+                "queues or index were damaged and are rebuilt from the log (faults: {recent}; the scrub has {} bytes \
+                 left in its pass). Check the disk; the broker's log has the details",
                 self.remaining_bytes()
             )
         })

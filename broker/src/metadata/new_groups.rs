@@ -109,7 +109,8 @@ pub(super) fn check_new_name(group: &str) -> Result<(), String> {
     let max_len = name::MAX_TOPIC_LEN - name::RETRY_PREFIX.len();
     if len > max_len {
         return Err(format!(
-            "the name of a group has at most {max_len} bytes, not {len}, because it is part of the name of its retry topic: use a shorter one"
+            "the name of a group has at most {max_len} bytes, not {len}, because it is part of the name of its retry \
+             topic: use a shorter one"
         ));
     }
     // The record format allows these bytes neither in a topic nor in a property value.

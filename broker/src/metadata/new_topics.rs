@@ -135,7 +135,8 @@ impl Metadata {
         };
         if !is_retry_or_dlq_topic(name) {
             let remark = format!(
-                "topic[{name}] not exist at {}, and first use does not spread a topic of the catalog: see `mqadmin cluster status`",
+                "topic[{name}] not exist at {}, and first use does not spread a topic of the catalog: see `mqadmin \
+                 cluster status`",
                 self.identity.name
             );
             return Err(Refusal::new(response::TOPIC_NOT_EXIST, remark));

@@ -41,7 +41,8 @@ impl RetentionReduction {
         rights.require([AccessLevel::Delete.on_topic(topic)]).map_err(|denied| {
             let refusal = Refusal::from(denied);
             let remark = format!(
-                "{} (topic {topic} would keep its messages for {new_hours} hours instead of {old_hours}, which needs the right to delete it)",
+                "{} (topic {topic} would keep its messages for {new_hours} hours instead of {old_hours}, which needs \
+                 the right to delete it)",
                 refusal.remark
             );
             Refusal { remark: remark.into(), ..refusal }

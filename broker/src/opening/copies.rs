@@ -81,8 +81,9 @@ impl Opener<'_> {
                 if !self.config.store.skip_damaged_records {
                     opened.close()?;
                     return Err(StartError::Setting(format!(
-                        "the log is still damaged at offset {} after another member's copy was written there. Check the disk. \
-                         Promote that member, which has more messages, or give them up with skipDamagedRecords=true",
+                        "the log is still damaged at offset {} after another member's copy was written there. Check \
+                         the disk. Promote that member, which has more messages, or give them up with \
+                         skipDamagedRecords=true",
                         part.log_range().start
                     )));
                 }

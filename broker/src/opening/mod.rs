@@ -167,9 +167,9 @@ impl Opener<'_> {
                 .then(|| format!("{} more records are damaged", gaps.len() - MAX_LISTED_GAPS)),
         );
         StartError::Setting(format!(
-            "{}. No other broker of {} has sent a sound copy. If there is one, start it first. Otherwise run `mqbroker --repair-journal \
-             --set storePathRootDir={} --set mappedFileSizeCommitLog={}`, with this broker's other options if it has any: it keeps \
-             what the other records say, and lists what is lost",
+            "{}. No other broker of {} has sent a sound copy. If there is one, start it first. Otherwise run `mqbroker \
+             --repair-journal --set storePathRootDir={} --set mappedFileSizeCommitLog={}`, with this broker's other \
+             options if it has any: it keeps what the other records say, and lists what is lost",
             descriptions.join(". Also, "),
             self.config.broker.broker_name,
             self.config.store.store_path_root_dir.display(),

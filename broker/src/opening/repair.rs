@@ -54,7 +54,8 @@ pub(crate) fn repair_in(
         && let Some(damaged_range) = opened.damaged_ranges().first_unrepaired()
     {
         Ok(vec![format!(
-            "The journal is whole, but messages are damaged at offset {}. Start the other members and then this broker, which asks them for a copy.",
+            "The journal is whole, but messages are damaged at offset {}. Start the other members and then this \
+             broker, which asks them for a copy.",
             damaged_range.start
         )])
     } else if gaps.is_empty() {
@@ -73,7 +74,8 @@ pub(crate) fn repair_in(
                 .into_iter()
                 .map(|line| format!("  - {line}")),
         );
-        lines.push("Start the broker, and make the lost changes again. As master it gives these tables to all members of its set.".to_owned());
+        lines.push("Start the broker, and make the lost changes again. As master it gives these tables to all members \
+                    of its set.".to_owned());
         opened.journal.log().accept(&gaps)?;
         // The store also lists these gaps as damaged ranges that await repair, which would make readers wait. Resolve
         // those ranges: a truncated end of the log is left for replication to restore, and any other range is given up,

@@ -1,5 +1,5 @@
-//! Checks a send request and plans the messages that are stored for it. All of this happens before the append lock is taken
-//! (`SendMessageProcessor` of RocketMQ 4.9.8).
+//! Checks a send request and plans the messages that are stored for it. All of this happens before the append lock is
+//! taken (`SendMessageProcessor` of RocketMQ 4.9.8).
 //!
 //! Waiting messages are redirected to system topics, with their destination in `REAL_TOPIC` and `REAL_QID`.
 
@@ -157,7 +157,8 @@ impl Planner<'_> {
             return Ok(());
         }
         let remark = format!(
-            "{} (the message and its dead letter must each fit into a log file of {} bytes: see mappedFileSizeCommitLog)",
+            "{} (the message and its dead letter must each fit into a log file of {} bytes: see \
+             mappedFileSizeCommitLog)",
             illegal_message(self.config).remark,
             self.sends.store.log().file_size()
         );
@@ -589,7 +590,8 @@ impl Planner<'_> {
         }
         if plan.count * shared.len().saturating_sub(EXEMPT_SHARED_BYTES) > limit {
             let why = format!(
-                "the properties of a batch are stored with each of its messages, and would take more than {limit} bytes (maxMessageSize): send fewer messages at once"
+                "the properties of a batch are stored with each of its messages, and would take more than {limit} \
+                 bytes (maxMessageSize): send fewer messages at once"
             );
             return Err(Refusal::new(response::MESSAGE_ILLEGAL, why));
         }
@@ -689,7 +691,8 @@ fn shared_properties<'t>(text: &'t str, body: &[u8]) -> Cow<'t, str> {
 /// Formats a topic's settings for error messages, as RocketMQ does.
 pub(crate) fn topic_text(topic: &TopicConfig) -> String {
     format!(
-        "TopicConfig [topicName={}, readQueueNums={}, writeQueueNums={}, perm={}, topicFilterType={}, topicSysFlag={}, order={}]",
+        "TopicConfig [topicName={}, readQueueNums={}, writeQueueNums={}, perm={}, topicFilterType={}, topicSysFlag={}, \
+         order={}]",
         topic.topic_name,
         topic.read_queue_nums,
         topic.write_queue_nums,

@@ -72,7 +72,8 @@ pub(super) fn check_type(
         return Ok(());
     };
     let why = format!(
-        "topic {topic} takes only messages of type {required}, not {}: use another topic, or `mqadmin topic alter {topic} --set message.type=MIXED`",
+        "topic {topic} takes only messages of type {required}, not {}: use another topic, or `mqadmin topic alter \
+         {topic} --set message.type=MIXED`",
         wrong.name()
     );
     Err(Refusal::new(response::MESSAGE_ILLEGAL, why).with_kind(RefusalKind::WrongMessageType))

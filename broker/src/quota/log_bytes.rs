@@ -1,5 +1,5 @@
-//! The quota on a topic's bytes in the commit log. Its meter does not refill with time. Instead, its balance is set from
-//! the topic's queues each second, and sends are charged in between. So it needs no stored state.
+//! The quota on a topic's bytes in the commit log. Its meter does not refill with time. Instead, its balance is set
+//! from the topic's queues each second, and sends are charged in between. So it needs no stored state.
 
 use std::time::Duration;
 

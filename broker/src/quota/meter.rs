@@ -1,7 +1,7 @@
 //! The token bucket of one quota.
 //!
-//! A request passes whenever the balance is not negative, and may leave a debt. So a batch that is larger than the bucket gets
-//! through, and small requests do not starve large ones.
+//! A request passes whenever the balance is not negative, and may leave a debt. So a batch that is larger than the
+//! bucket gets through, and small requests do not starve large ones.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -127,7 +127,8 @@ impl Registrar {
         };
         tracing::warn!(
             %address, why,
-            "the address told to clients does not answer from here: unless it works for clients, set brokerIP1 to one that does"
+            "the address told to clients does not answer from here: unless it works for clients, set brokerIP1 to one \
+             that does"
         );
     }
 

@@ -64,7 +64,8 @@ pub(crate) fn pull(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<
     Ok(())
 }
 
-/// Completes the plan, and reads from memory unless the pull is withheld or throttled. Reserves quota for the messages that it finds.
+/// Completes the plan, and reads from memory unless the pull is withheld or throttled. Reserves quota for the messages
+/// that it finds.
 fn decide(
     cx: &RequestContext<'_, '_>,
     command: &Command,
@@ -171,8 +172,8 @@ fn must_withhold_messages(cx: &RequestContext<'_, '_>, plan: &PullPlan) -> bool 
     (is_behind || broker.positions.leaves_seek_to_master(queue)) && plan.needs_current_queue()
 }
 
-/// Whether the caller has an account with which a filter server can register. Only such a caller may charge a pull to the quota
-/// of another account.
+/// Whether the caller has an account with which a filter server can register. Only such a caller may charge a pull to
+/// the quota of another account.
 fn is_filter_server(rights: &Rights, config: &BrokerConfig) -> bool {
     rights.caller().is_some_and(|caller| {
         config.filter_server_access_key.as_deref() == Some(caller.name()) || rights.is_admin()

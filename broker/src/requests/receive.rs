@@ -295,7 +295,8 @@ fn settle(
 
 const REDELIVERED: &str =
     "the receipt handle is stale: the message was handed out again after its invisible time";
-const NOT_IN_FLIGHT: &str = "the receipt handle is stale: the message is not in flight, since the group was reset, the topic deleted or the master changed";
+const NOT_IN_FLIGHT: &str = "the receipt handle is stale: the message is not in flight, since the group was reset, the \
+    topic deleted or the master changed";
 
 /// Adds the number of handles that had no effect, and a remark, to a successful answer. The code stays `SUCCESS`,
 /// because RocketMQ's clients expect that for a late acknowledgement.

@@ -70,7 +70,8 @@ pub(super) fn seek(
     Ok(change)
 }
 
-/// Refuses a broadcasting group with members that only poll. They keep their own offsets, and RocketMQ's ignore notices.
+/// Refuses a broadcasting group with members that only poll. They keep their own offsets, and RocketMQ's ignore
+/// notices.
 fn check_broadcasters_follow(broker: &Broker, name: &str) -> Result<(), Refusal> {
     let group = broker.clients.group(name);
     let polling = group.filter(|group| group.consume_type == Some(ConsumeType::ConsumeActively));
@@ -78,7 +79,8 @@ fn check_broadcasters_follow(broker: &Broker, name: &str) -> Result<(), Refusal>
     // Only our client names the version of its library.
     match members.find(|member| member.library_version.is_none()) {
         Some(member) => Err(Refusal::error(format!(
-            "group {name} broadcasts, and its member {} polls with offsets of its own, which no broker can move: let the application seek",
+            "group {name} broadcasts, and its member {} polls with offsets of its own, which no broker can move: let \
+             the application seek",
             member.client_id
         ))),
         None => Ok(()),

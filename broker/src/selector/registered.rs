@@ -130,7 +130,8 @@ impl RegisteredFilters {
                             topic,
                             group,
                             why,
-                            "a filter of consumerFilter.json does not compile and is left out: pulls by it are refused, no message is passed over"
+                            "a filter of consumerFilter.json does not compile and is left out: pulls by it are \
+                             refused, no message is passed over"
                         );
                         continue;
                     }
@@ -295,7 +296,8 @@ impl RegisteredFilters {
             if !self.has_room(&topics, group, subscription) {
                 tracing::warn!(
                     group,
-                    "an SQL filter gets no stored bits: the registered ones take {MAX_TOTAL_BYTES} bytes, until unused ones expire (filterDataCleanTimeSpan)"
+                    "an SQL filter gets no stored bits: the registered ones take {MAX_TOTAL_BYTES} bytes, until unused \
+                     ones expire (filterDataCleanTimeSpan)"
                 );
                 continue;
             }

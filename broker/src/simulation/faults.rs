@@ -493,8 +493,8 @@ pub(super) fn heal_all(set: &mut SimulatedSet) {
     }
 }
 
-/// If the only member in sync has lost its disk, the name servers cannot know what is missing. An operator then elects the member
-/// with the most complete log.
+/// If the only member in sync has lost its disk, the name servers cannot know what is missing. An operator then elects
+/// the member with the most complete log.
 pub(super) fn elect_if_none_is_in_sync(set: &mut SimulatedSet) {
     let committed = set.committed();
     // Epoch 0 means that the first election is still to come.
@@ -525,9 +525,9 @@ pub(super) fn elect_if_none_is_in_sync(set: &mut SimulatedSet) {
     });
 }
 
-/// A slave that has lost its epochs cannot prove that its log is of this set if the master has deleted all that they had
-/// in common, or if the logs differ by more than one file. It keeps its log, and asks for an empty store. An operator
-/// follows that advice.
+/// A slave that has lost its epochs cannot prove that its log is of this set if the master has deleted all that they
+/// had in common, or if the logs differ by more than one file. It keeps its log, and asks for an empty store. An
+/// operator follows that advice.
 pub(super) fn replace_slaves_that_lost_their_epochs(set: &mut SimulatedSet) {
     for id in 0..set.hosts.len() {
         let host = &mut set.hosts[id];

@@ -237,7 +237,8 @@ impl Host {
         if self.scenario.access == Access::WhiteList {
             let file = self.root().join("plain_acl.yml");
             let rules = format!(
-                "globalWhiteRemoteAddresses: [127.0.0.*]\naccounts:\n- {{accessKey: {ACCOUNT}, secretKey: {PASSWORD}}}\n"
+                "globalWhiteRemoteAddresses: [127.0.0.*]\naccounts:\n- {{accessKey: {ACCOUNT}, secretKey: \
+                 {PASSWORD}}}\n"
             );
             std::fs::write(&file, rules).unwrap();
             sources.set_key("aclEnable", "true");

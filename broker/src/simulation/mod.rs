@@ -22,8 +22,8 @@
 //! | `cluster` | two broker sets with a catalog |
 //! | `lone_store` | damage in a store without replicas |
 //!
-//! `MINIMQ_SEEDS=100..200` says which seeds are run, `MINIMQ_HISTORY` how many events a failure shows, and `MINIMQ_BROKER_LOG=1`
-//! prints what the servers log.
+//! `MINIMQ_SEEDS=100..200` says which seeds are run, `MINIMQ_HISTORY` how many events a failure shows, and
+//! `MINIMQ_BROKER_LOG=1` prints what the servers log.
 
 mod actors;
 mod ageing;

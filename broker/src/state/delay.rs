@@ -65,7 +65,8 @@ impl DelayQueue {
         }
         if has_lowered {
             tracing::warn!(
-                "offsets of delayed messages lay beyond the ends of their queues: delivery goes on with the next messages"
+                "offsets of delayed messages lay beyond the ends of their queues: delivery goes on with the next \
+                 messages"
             );
         }
     }

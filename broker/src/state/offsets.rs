@@ -344,7 +344,8 @@ impl OffsetTable {
         }
     }
 
-    /// All offsets, by group and topic. The lock is held for one topic at a time, so that commits do not wait for the reader.
+    /// All offsets, by group and topic. The lock is held for one topic at a time, so that commits do not wait for the
+    /// reader.
     pub(crate) fn all(&self) -> impl Iterator<Item = (Arc<str>, String, QueueOffsets)> {
         let groups: Vec<Arc<str>> = self.content.read().all.groups.keys().cloned().collect();
         groups.into_iter().flat_map(move |group| {

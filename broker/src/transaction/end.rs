@@ -395,7 +395,8 @@ impl RepeatedEnd {
         let why = match (self.commit, is_rolled_back) {
             (true, false) | (false, true) => return Ok(()),
             (true, true) => {
-                "The transaction was rolled back before, perhaps by the answer to a check, so its message is not delivered: send it again"
+                "The transaction was rolled back before, perhaps by the answer to a check, so its message is not \
+                 delivered: send it again"
             }
             (false, false) => {
                 "The transaction was committed before, perhaps by the answer to a check, so its message is delivered"

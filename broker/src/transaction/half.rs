@@ -93,7 +93,8 @@ pub(super) fn refuse_deleted_topic(
     }
     let (topic, _) = real_queue(half.properties()).unwrap_or_default();
     let remark = format!(
-        "the topic {topic} was deleted after the transaction began, and its message with it: send it again in a new transaction"
+        "the topic {topic} was deleted after the transaction began, and its message with it: send it again in a new \
+         transaction"
     );
     Err(Refusal::new(response::TOPIC_NOT_EXIST, remark))
 }

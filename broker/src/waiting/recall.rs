@@ -95,7 +95,8 @@ impl Waiting {
             let may_have_been_due = handle.due_ms - self.clock.now_ms() < MAX_CLOCK_SKEW_MS;
             if copies.is_empty() && may_have_been_due && self.store.log().min_offset().get() > 0 {
                 return Err(recall_refusal(
-                    "the message does not wait at this broker, and retention has deleted the part of the log that tells whether it was delivered",
+                    "the message does not wait at this broker, and retention has deleted the part of the log that \
+                     tells whether it was delivered",
                 ));
             }
             let is_delivery_of_copy = |message: &MessageView| match Origin::of(message) {
@@ -239,8 +240,8 @@ impl Waiting {
         )?;
         if offsets.len() > MAX_RECORDS_PER_KEY {
             return Err(Refusal::error(format!(
-                "more than {MAX_RECORDS_PER_KEY} messages have this key or id: list the timed messages without a key, and give \
-                 messages ids of their own"
+                "more than {MAX_RECORDS_PER_KEY} messages have this key or id: list the timed messages without a key, \
+                 and give messages ids of their own"
             )));
         }
         // A record is in the index once for each time that it has the key.

@@ -1,5 +1,5 @@
-//! The file `epochs` in the store's root folder: which masters wrote which parts of the log, and the rest of the store's
-//! replication state. A store that was never replicated has no such file; RocketMQ ignores it.
+//! The file `epochs` in the store's root folder: which masters wrote which parts of the log, and the rest of the
+//! store's replication state. A store that was never replicated has no such file; RocketMQ ignores it.
 //!
 //! An *epoch* begins whenever a master starts or is elected. It has a number and a random nonce (`mark`), which
 //! distinguishes the epochs of two brokers that used the same number. Comparing the epochs of two logs shows up to
@@ -90,8 +90,8 @@ pub struct EpochsContent {
     pub store_id: u128,
     /// The newest epoch that this store knows.
     pub newest_seen: i64,
-    /// Whether the log has every acknowledged message. `false` after a power cut with `ASYNC_FLUSH`, until the store has caught up
-    /// with a master.
+    /// Whether the log has every acknowledged message. `false` after a power cut with `ASYNC_FLUSH`, until the store
+    /// has caught up with a master.
     pub intact: bool,
     /// The epochs of the log, in ascending order.
     pub epochs: Vec<Epoch>,
@@ -128,8 +128,8 @@ impl EpochsContent {
         self.begin(number, start.max(PhysicalOffset(0)));
     }
 
-    /// The time of a promotion at `now_ms`. It is after that of every promotion which this store knows, even if the clock of an
-    /// earlier master was ahead.
+    /// The time of a promotion at `now_ms`. It is after that of every promotion which this store knows, even if the
+    /// clock of an earlier master was ahead.
     #[must_use]
     pub fn promotion_time(&self, now_ms: i64) -> i64 {
         now_ms.max(generation(self.newest_seen) + 1)
@@ -163,14 +163,15 @@ impl EpochsContent {
         self.shown = Some(shown).filter(|shown| *shown < end);
     }
 
-    /// Replaces the epochs by those of the master whose log is copied. `newest_seen`: the newest epoch that the master knows.
+    /// Replaces the epochs by those of the master whose log is copied. `newest_seen`: the newest epoch that the master
+    /// knows.
     pub fn adopt(&mut self, newest_seen: i64, epochs: &[Epoch]) {
         self.epochs = epochs.to_vec();
         self.newest_seen = self.newest_seen.max(newest_seen);
     }
 
-    /// Number of the epoch that contains the last byte before `end`; 0: no epoch. Of two logs, the one with the higher number has
-    /// more of the acknowledged messages, even if it is shorter; with equal numbers, the longer one has.
+    /// Number of the epoch that contains the last byte before `end`; 0: no epoch. Of two logs, the one with the higher
+    /// number has more of the acknowledged messages, even if it is shorter; with equal numbers, the longer one has.
     #[must_use]
     pub fn last_epoch(&self, end: PhysicalOffset) -> i64 {
         let mut epochs = self.epochs.iter().rev();
@@ -389,10 +390,11 @@ impl Epochs {
     }
 }
 
-/// The offset up to which two logs are equal, found by comparing their epochs. Each log is given by its epochs and its end.
+/// The offset up to which two logs are equal, found by comparing their epochs. Each log is given by its epochs and its
+/// end.
 ///
-/// The logs are equal up to the newest epoch that both have, and in that epoch up to where the shorter of both ends. `None` if they
-/// have no common epoch.
+/// The logs are equal up to the newest epoch that both have, and in that epoch up to where the shorter of both ends.
+/// `None` if they have no common epoch.
 #[must_use]
 pub fn common_point(
     (ours, our_end): (&[Epoch], PhysicalOffset),

@@ -76,8 +76,9 @@ impl StoreError {
         Self::Config {
             key: "storePathCommitLog",
             value: folder.display().to_string(),
-            reason: "the queues name messages, but this folder has no file of the log. Mount its volume, or correct the key. If the \
-                     messages are lost for good, start with an empty storePathRootDir, or one that has only the folder config"
+            reason: "the queues name messages, but this folder has no file of the log. Mount its volume, or correct \
+                     the key. If the messages are lost for good, start with an empty storePathRootDir, or one that has \
+                     only the folder config"
                 .to_owned(),
         }
     }
@@ -201,8 +202,8 @@ pub enum ReplicaError {
     },
     /// The files of the master's log have another length.
     #[error(
-        "the master's commit-log file ends elsewhere than the one here, which has {file_size} bytes: give this broker the \
-         master's mappedFileSizeCommitLog and an empty store"
+        "the master's commit-log file ends elsewhere than the one here, which has {file_size} bytes: give this broker \
+         the master's mappedFileSizeCommitLog and an empty store"
     )]
     FileSize {
         /// Length of the local files.

@@ -6,8 +6,8 @@
 //!
 //! *Group commit.* Senders that get their answers together tend to send again together. If the next sync started with
 //! the first of them, the others would just miss it and wait for two syncs. So after answering N senders, the flush
-//! thread waits until N are waiting again, but for at most half the duration of a sync. It does not wait for a lone sender,
-//! or if a group has already formed during the sync, as under a steady stream of independent senders.
+//! thread waits until N are waiting again, but for at most half the duration of a sync. It does not wait for a lone
+//! sender, or if a group has already formed during the sync, as under a steady stream of independent senders.
 //!
 //! *Time limits.* Another thread answers senders whose time limit is over, so they get an answer even if the sync
 //! hangs. A third thread writes the checkpoint, so that no sender waits for that file's sync.

@@ -17,8 +17,8 @@ pub struct Gate {
     fence: OnceLock<Fence>,
 }
 
-/// Keeps all messages out of the log, including the broker's own copies, while a second site takes over. The flag is the
-/// broker's, so that the gate can never lag behind it.
+/// Keeps all messages out of the log, including the broker's own copies, while a second site takes over. The flag is
+/// the broker's, so that the gate can never lag behind it.
 #[derive(Debug)]
 struct Fence {
     is_up: Arc<AtomicBool>,

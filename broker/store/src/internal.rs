@@ -253,8 +253,8 @@ pub fn topic_deleted_at(store: &Store, topic: &str) -> Option<i64> {
     (below > 0 && is_topic_deleted(store, topic, PhysicalOffset(below - 1))).then_some(below)
 }
 
-/// Whether the log may have reached further than it did at this start: the store comes from a backup, or a power cut has
-/// struck it without synchronous flushes.
+/// Whether the log may have reached further than it did at this start: the store comes from a backup, or a power cut
+/// has struck it without synchronous flushes.
 #[must_use]
 pub fn may_have_lost_its_end(store: &Store) -> bool {
     store.log_store().last_run.may_have_lost_end()

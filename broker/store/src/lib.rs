@@ -6,8 +6,8 @@
 //! (the files of the log) and `recovery` (what is valid after a crash). `README.md` of this crate has the layout of
 //! every file.
 //!
-//! The modules form layers. The table lists the main modules from the top down, and a module imports only those below it.
-//! `tests/layers.rs` has the complete order, and enforces it.
+//! The modules form layers. The table lists the main modules from the top down, and a module imports only those below
+//! it. `tests/layers.rs` has the complete order, and enforces it.
 //!
 //! | module | what |
 //! |---|---|

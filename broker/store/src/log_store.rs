@@ -137,8 +137,8 @@ impl LogStore {
         self.log.notify_appended();
     }
 
-    /// As [`LogStore::append_as`], but waits on this thread while there is no room, for at most the time limit for a new
-    /// file.
+    /// As [`LogStore::append_as`], but waits on this thread while there is no room, for at most the time limit for a
+    /// new file.
     pub fn append_blocking_as(
         &self,
         author: Author<'_>,
@@ -486,7 +486,8 @@ impl LogStore {
     /// Flushes the log, stops the threads and marks the stop as clean.
     ///
     /// # Errors
-    /// If something could not be synced, or a thread has panicked. Then the `abort` file stays, and the next start recovers as after a crash.
+    /// If something could not be synced, or a thread has panicked. Then the `abort` file stays, and the next start
+    /// recovers as after a crash.
     pub fn close(&self) -> Result<(), StoreError> {
         // Stop the threads and answer the waiting senders even after an error, and only then return it.
         let stopped = self.stop_appends();

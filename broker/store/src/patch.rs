@@ -127,14 +127,16 @@ pub fn log_losses(store: &Store) -> LogLosses {
     LogLosses {
         start: first_path_of_kind(QuarantineKind::LostStart).map(|marker| {
             format!(
-                "the oldest files of the log are gone, although retention has not deleted them. `mqadmin group describe` shows how many \
-                 messages a group has lost, and a backup may have them. To end this alarm, remove {marker}"
+                "the oldest files of the log are gone, although retention has not deleted them. `mqadmin group \
+                 describe` shows how many messages a group has lost, and a backup may have them. To end this alarm, \
+                 remove {marker}"
             )
         }),
         end: first_path_of_kind(QuarantineKind::Stranded).map(|copy| {
             format!(
-                "the log is shorter than it was, and the messages that it has lost may have been acknowledged. What is left of them is in \
-                 {copy}. Check the disk unless the power has failed, and send those again that are missing. Then remove the file"
+                "the log is shorter than it was, and the messages that it has lost may have been acknowledged. What is \
+                 left of them is in {copy}. Check the disk unless the power has failed, and send those again that are \
+                 missing. Then remove the file"
             )
         }),
     }

@@ -53,8 +53,8 @@ pub(crate) fn read_all(file: &Arc<dyn DiskFile>) -> std::io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Replaces a small file. After a crash, either the old or the new content is there. A full disk is no error if the file has this
-/// content already.
+/// Replaces a small file. After a crash, either the old or the new content is there. A full disk is no error if the
+/// file has this content already.
 pub(crate) fn replace_file(disk: &dyn Disk, path: &Path, content: &[u8]) -> Result<(), StoreError> {
     let temporary = temporary_path(path);
     let folder = path.parent().unwrap_or(Path::new("."));

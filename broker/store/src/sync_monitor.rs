@@ -124,8 +124,8 @@ impl SyncMonitor {
         oldest.map_or(Duration::ZERO, |due| now.saturating_sub(due))
     }
 
-    /// The typical duration of the recent syncs (the median of the buckets' means), the minimum, and the waits. `None` if
-    /// there were too few.
+    /// The typical duration of the recent syncs (the median of the buckets' means), the minimum, and the waits. `None`
+    /// if there were too few.
     pub fn times(&self, now: Duration) -> Option<SyncTimes> {
         let buckets = &self.0.lock().buckets;
         let end = buckets.back()?.end;
@@ -137,7 +137,8 @@ impl SyncMonitor {
             min = min.min(bucket.min);
             means.push(bucket.total / bucket.syncs);
             if syncs >= MIN_SYNCS && bucket.start + MIN_WINDOW <= end {
-                // Each bucket has the same weight. Otherwise a moment of quick syncs would outweigh seconds of slow ones.
+                // Each bucket has the same weight. Otherwise a moment of quick syncs would outweigh seconds of slow
+                // ones.
                 means.sort();
                 return Some(with_waits(
                     SyncTimes::new(means[means.len() / 2], min),

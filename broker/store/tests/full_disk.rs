@@ -288,8 +288,8 @@ fn the_scrub_finds_damage_that_the_page_cache_hides_and_the_cache_repairs_it() {
 /// btrfs needs new blocks for each write. Writing to a mapped page would end the process here.
 #[test]
 fn a_store_on_a_full_btrfs_refuses_messages_and_loses_none() {
-    // Now and then a full btrfs accepts a write and fails its sync. The store must stop then, so the rest of the test needs a
-    // new file system.
+    // Now and then a full btrfs accepts a write and fails its sync. The store must stop then, so the rest of the test
+    // needs a new file system.
     for _ in 0..5 {
         let Err(failure) = fill_image(btrfs, OpensFull::No) else {
             return;

@@ -2,7 +2,8 @@
 
 use minimq_testkit::layers::{Order, SourceTree};
 
-/// The top modules of `src`, from the bottom up. Each may import only those before it, and none may use a re-export of `lib.rs`.
+/// The top modules of `src`, from the bottom up. Each may import only those before it, and none may use a re-export of
+/// `lib.rs`.
 const ORDER: &[&str] = &[
     // Basics
     "offset",

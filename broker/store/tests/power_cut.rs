@@ -819,7 +819,8 @@ fn the_entries_of_a_truncated_log_do_not_come_back_after_a_power_cut() {
     }
 }
 
-/// Kills a start that truncates before each of its changes to the disk in turn. `check` gets the store after the next start.
+/// Kills a start that truncates before each of its changes to the disk in turn. `check` gets the store after the next
+/// start.
 fn after_each_killed_truncation(setup: Setup, check: impl Fn(&mut World)) {
     for changes in 0.. {
         let mut world = world_that_is_about_to_truncate(setup);

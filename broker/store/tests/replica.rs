@@ -230,8 +230,8 @@ fn who_copies_the_log_is_woken_by_every_kind_of_append() {
     woken.recv_timeout(LONG).unwrap();
 }
 
-/// A copy that was a master for a while, and its master, which went on by itself: their logs are equal up to the offset.
-/// Nobody uses the copy's disk.
+/// A copy that was a master for a while, and its master, which went on by itself: their logs are equal up to the
+/// offset. Nobody uses the copy's disk.
 fn apart() -> (SimulatedDisk, Store, PhysicalOffset) {
     let master = master();
     let (disk, shared) = simulated();

@@ -5,7 +5,8 @@ use minimq_protocol::code::request;
 
 use super::support::{Harness, send_request};
 
-/// All request codes of the broker with their field names, except [`request::END_TRANSACTION`], which may get no answer.
+/// All request codes of the broker with their field names, except [`request::END_TRANSACTION`], which may get no
+/// answer.
 pub(crate) const SERVED: &[(i32, &[&str])] = &[
     (
         request::SEND_MESSAGE,

@@ -1,4 +1,5 @@
-//! The address under which a real name server knows a broker: it changes at run time, or another master claims the name.
+//! The address under which a real name server knows a broker: it changes at run time, or another master claims the
+//! name.
 
 use std::time::Duration;
 

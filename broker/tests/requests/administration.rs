@@ -1,4 +1,5 @@
-//! Administrative requests: settings, tables, progress, deletions, requests that are forwarded to clients, and mini-MQ's own requests.
+//! Administrative requests: settings, tables, progress, deletions, requests that are forwarded to clients, and
+//! mini-MQ's own requests.
 
 use minimq_protocol::Command;
 use minimq_protocol::body::*;
@@ -190,8 +191,8 @@ async fn published_exploits_change_nothing_and_are_logged() {
     broker.stop().await;
 }
 
-/// RocketMQ 4.9.8 starts filter servers through a shell, 5 s after its start and then every 30 s, and `rocketmqHome` is part of the
-/// command. `MINIMQ_SOAK_S` sets how long the test watches for that, up to 60 s.
+/// RocketMQ 4.9.8 starts filter servers through a shell, 5 s after its start and then every 30 s, and `rocketmqHome` is
+/// part of the command. `MINIMQ_SOAK_S` sets how long the test watches for that, up to 60 s.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_setting_starts_a_process() {
     let soak = std::env::var("MINIMQ_SOAK_S").map_or(6, |text| text.parse().unwrap());

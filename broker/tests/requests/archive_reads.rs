@@ -35,7 +35,8 @@ const KEYS: [&str; 9] = [
 const ALL: (&str, &str) = ("TAG", "*");
 const DEAD: &str = "%DLQ%G";
 
-/// A broker whose topic T has the messages 0 to 39 only in the archive, and 40 to 49 in the log. They were stored a second apart.
+/// A broker whose topic T has the messages 0 to 39 only in the archive, and 40 to 49 in the log. They were stored a
+/// second apart.
 struct Scene {
     broker: Harness,
     time: Time,

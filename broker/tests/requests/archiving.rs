@@ -289,7 +289,8 @@ async fn a_topic_that_is_made_again_has_nothing_of_the_deleted_one() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn damaged_records_and_filler_are_left_out_and_hold_nothing_up() {
-    // A byte of the queue offset, which no checksum covers, and one of the body. A queue that is built again has filler there.
+    // A byte of the queue offset, which no checksum covers, and one of the body. A queue that is built again has filler
+    // there.
     for (byte, rebuilds) in [(27, false), (200, false), (200, true)] {
         let site = Site::new();
         let broker = site.broker(&[]).await;

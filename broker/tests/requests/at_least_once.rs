@@ -1,4 +1,5 @@
-//! Every acknowledged message is delivered: with synchronous flush, when the log begins a new file, and when consumers crash.
+//! Every acknowledged message is delivered: with synchronous flush, when the log begins a new file, and when consumers
+//! crash.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,7 +27,8 @@ async fn produce(
     const IN_FLIGHT: usize = 16;
     let mut wire = Wire::connect(addr).await;
     let mut under_way = std::collections::HashMap::new();
-    // Answers that wait for a flush may overtake each other. The ledger checks the order of the sends, so it gets them in that order.
+    // Answers that wait for a flush may overtake each other. The ledger checks the order of the sends, so it gets them
+    // in that order.
     let mut answered = std::collections::BTreeMap::new();
     let record = |(queue, offset, body): (i32, i64, String)| {
         let queue = ("T".to_owned(), queue);
@@ -198,8 +200,8 @@ async fn consume(
     }
 }
 
-/// Some consumers crash and restart, another one is slow. Every group gets all messages in order. `MINIMQ_SOAK_S` sets the duration in
-/// seconds.
+/// Some consumers crash and restart, another one is slow. Every group gets all messages in order. `MINIMQ_SOAK_S` sets
+/// the duration in seconds.
 #[tokio::test(flavor = "multi_thread")]
 async fn consumers_that_crash_and_restart_miss_no_message() {
     let soak = std::env::var("MINIMQ_SOAK_S")

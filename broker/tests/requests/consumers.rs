@@ -51,7 +51,8 @@ async fn the_last_heartbeat_determines_the_subscription_of_a_group() {
     assert!(body.contains("\"a\"") && body.contains("\"b\""), "{body}");
 }
 
-/// Members are notified when others join or leave, also by a closed connection. Two changes at the same time cause one notification.
+/// Members are notified when others join or leave, also by a closed connection. Two changes at the same time cause one
+/// notification.
 #[tokio::test(flavor = "multi_thread")]
 async fn members_are_notified_when_others_join_or_leave() {
     let broker = Harness::start(&[]).await;

@@ -12,7 +12,8 @@ use super::journal::done;
 use super::support::{Harness, WITH_METRICS, send_request, warnings};
 use super::timers::Time;
 
-/// One entry in each file. A start reads only the last three files of a queue, so it leaves the first entries to their readers.
+/// One entry in each file. A start reads only the last three files of a queue, so it leaves the first entries to their
+/// readers.
 pub(super) const SHORT_FILES: &str = "mappedFileSizeConsumeQueue=20";
 
 /// Restarts a broker with a change to the first entry of a topic's queue 0.

@@ -1,5 +1,5 @@
-//! What a synchronous master promises when slaves of its own kind are in sync: the slave here is a socket that speaks their
-//! protocol, and acknowledges when the test wants it to.
+//! What a synchronous master promises when slaves of its own kind are in sync: the slave here is a socket that speaks
+//! their protocol, and acknowledges when the test wants it to.
 
 use minimq_protocol::Command;
 use minimq_protocol::code::response;
@@ -86,8 +86,8 @@ pub(crate) async fn in_sync(master: &Harness, count: usize) {
     .await;
 }
 
-/// After a second without a greeting, a slave requests the log as from a RocketMQ master. If it were served that way, it would
-/// never be in sync. The greeting makes it connect again.
+/// After a second without a greeting, a slave requests the log as from a RocketMQ master. If it were served that way,
+/// it would never be in sync. The greeting makes it connect again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_that_was_slow_still_greets_a_slave_of_its_own_kind() {
     let master = Harness::start(&[]).await;

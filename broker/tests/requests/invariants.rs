@@ -1,5 +1,5 @@
-//! Checks two invariants: every acknowledged message is delivered to every group at least once, and the messages of a queue are delivered
-//! in the order in which they were acknowledged to their producer.
+//! Checks two invariants: every acknowledged message is delivered to every group at least once, and the messages of a
+//! queue are delivered in the order in which they were acknowledged to their producer.
 //!
 //! A test records acknowledgements and deliveries in a [`GroupLedgers`]. [`GroupLedgers::faults`] lists all violations.
 

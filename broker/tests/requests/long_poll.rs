@@ -69,7 +69,8 @@ async fn a_message_wakes_exactly_the_pulls_it_matches() {
                     expected.swap_remove(at);
                     assert_eq!(pulled.bodies(), ["wake"]);
                 }
-                // After five seconds the other pulls of the queue are answered with the new offset, since the queue has grown.
+                // After five seconds the other pulls of the queue are answered with the new offset, since the queue has
+                // grown.
                 None => assert!(
                     pulled.code == response::PULL_RETRY_IMMEDIATELY
                         && begin.elapsed() > Duration::from_secs(5),
@@ -156,7 +157,8 @@ async fn a_held_pull_is_answered_by_the_current_subscription() {
     assert!(matches!(pulled.next, 1 | 2), "{}", pulled.next);
 }
 
-/// If the group, topic or client is no longer allowed to consume, a held pull is refused instead of answered with messages.
+/// If the group, topic or client is no longer allowed to consume, a held pull is refused instead of answered with
+/// messages.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_held_pull_is_refused_if_a_new_one_would_be_refused() {
     let broker = Harness::start(&[]).await;

@@ -815,7 +815,8 @@ async fn a_group_beyond_the_end_of_a_queue_skips_nothing() {
     scene.done(commit("G", "T", i64::MAX)).await;
     assert_eq!(texts(&scene.at(0, &[]).await), ["a0", "b0", "c0"]);
 
-    // The queue begins again under the messages in flight, as in a store whose queues were cleaned by an earlier release.
+    // The queue begins again under the messages in flight, as in a store whose queues were cleaned by an earlier
+    // release.
     let store = &scene.broker.broker.store;
     store
         .delete_topic_below("T", store.log().max_offset())

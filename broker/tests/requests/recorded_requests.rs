@@ -1,5 +1,5 @@
-//! Sends recorded requests of stock clients to our broker, byte for byte. The answer must have a code and field names that were recorded
-//! for this request.
+//! Sends recorded requests of stock clients to our broker, byte for byte. The answer must have a code and field names
+//! that were recorded for this request.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -40,7 +40,8 @@ fn state_dependent(code: i32) -> bool {
     }
 }
 
-/// The request names something that only existed during the recording, such as a half message or a client. Here it may be refused.
+/// The request names something that only existed during the recording, such as a half message or a client. Here it may
+/// be refused.
 fn refused_here(answer: &Command, code: i64) -> bool {
     matches!(code, 37 | 323 | 324 | 325) && answer.code == 1 && !answer.remark().is_empty()
 }
@@ -126,7 +127,8 @@ async fn recorded_requests_get_answers_with_the_recorded_fields() {
         replayed += 1;
         let undecided = request.code == 37 && request.ext.get("commitOrRollback") == Some("0");
         if request.is_oneway() || undecided {
-            // If the next request on the connection is answered first, the broker has accepted this one without answering.
+            // If the next request on the connection is answered first, the broker has accepted this one without
+            // answering.
             ok(&wire.send(&Send::new("TopicA", 0, b"m")).await);
             continue;
         }

@@ -183,7 +183,8 @@ async fn name_servers_are_notified_of_start_changes_and_stop() {
     let broker = Harness::start(&[&list]).await;
     for server in &servers {
         let mut codes = server.codes();
-        // The broker also asks for the other sets, to compare its filters with theirs: before it registers, and again later.
+        // The broker also asks for the other sets, to compare its filters with theirs: before it registers, and again
+        // later.
         let mut later = codes.split_off(4);
         later.retain(|code| *code != request::GET_BROKER_CLUSTER_INFO);
         codes.extend(later);
@@ -214,8 +215,8 @@ async fn name_servers_are_notified_of_start_changes_and_stop() {
         assert!(server.filter_servers().is_empty());
     }
 
-    // A new topic is registered before the request that creates it is answered. The request may come from a tool, a producer, or a new
-    // group that needs a retry topic.
+    // A new topic is registered before the request that creates it is answered. The request may come from a tool, a
+    // producer, or a new group that needs a retry topic.
     broker.create_topic("NEW", 1).await;
     broker.send("BY_SEND", &[], "x").await;
     let heartbeat =
@@ -412,8 +413,8 @@ async fn topics_that_do_not_fit_a_frame_are_registered_compressed() {
     handle.shutdown(Duration::ZERO).await;
 }
 
-/// With `forceRegister=false` the broker first asks the name servers for their version of the topics, and registers only if one has an old
-/// version.
+/// With `forceRegister=false` the broker first asks the name servers for their version of the topics, and registers
+/// only if one has an old version.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn name_servers_with_the_current_version_get_no_new_registration_unless_forced() {
     let servers = [NameServer::default(), NameServer::default()];

@@ -77,7 +77,8 @@ async fn master_and_slave_report_the_progress_of_the_copy() {
     slave.stop().await;
 }
 
-/// Relays connections to a master's port for slaves, and passes on only as many bytes of the master in all as `allowed` says.
+/// Relays connections to a master's port for slaves, and passes on only as many bytes of the master in all as `allowed`
+/// says.
 async fn relay(listener: TcpListener, master: String, mut allowed: watch::Receiver<usize>) {
     let (mut passed, mut buffer) = (0, [0; 4096]);
     loop {

@@ -99,7 +99,8 @@ pub(crate) fn end(broker: &Harness) -> i64 {
     broker.broker.store.log().max_offset().get()
 }
 
-/// Also waits for the records that the master's journal would write at its next tick, so that the log keeps its length afterwards.
+/// Also waits for the records that the master's journal would write at its next tick, so that the log keeps its length
+/// afterwards.
 pub(crate) async fn has_all(slave: &Harness, master: &Harness) {
     until_async("the slave has all", async || {
         // The slave is read first, because it may ask for a snapshot when it connects.

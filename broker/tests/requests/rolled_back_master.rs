@@ -1,4 +1,5 @@
-//! A `SYNC_MASTER` returns with an old copy of its disk. Its slave keeps what was confirmed, unless an operator chooses otherwise.
+//! A `SYNC_MASTER` returns with an old copy of its disk. Its slave keeps what was confirmed, unless an operator chooses
+//! otherwise.
 
 use minimq_common::temporary::TemporaryFolder;
 use minimq_protocol::code::response;

@@ -9,7 +9,8 @@ use tokio::io::AsyncWriteExt;
 use super::support::Harness;
 use super::support::wire::*;
 
-/// Delay levels above the highest count as the highest. 0 and negative levels mean no delay. A level that is not a number is refused.
+/// Delay levels above the highest count as the highest. 0 and negative levels mean no delay. A level that is not a
+/// number is refused.
 #[tokio::test(flavor = "multi_thread")]
 async fn delay_levels_out_of_range_do_not_lose_messages() {
     let broker = Harness::start(&[]).await;
@@ -156,7 +157,8 @@ async fn the_size_limit_is_that_of_the_body() {
     has_code(&refused, response::MESSAGE_ILLEGAL);
 }
 
-/// A topic name may have 127 letters, digits and certain other characters. Creating a topic and sending to it check the same rules.
+/// A topic name may have 127 letters, digits and certain other characters. Creating a topic and sending to it check the
+/// same rules.
 #[tokio::test(flavor = "multi_thread")]
 async fn topic_names_are_checked_alike_when_created_and_sent_to() {
     let broker = Harness::start(&[]).await;
@@ -240,7 +242,8 @@ async fn one_way_sends_are_stored_without_an_answer() {
     assert_eq!(number(&answer, "queueOffset"), 10);
 }
 
-/// Messages are dispatched after their answers are written. They are also dispatched if the sender has disconnected before.
+/// Messages are dispatched after their answers are written. They are also dispatched if the sender has disconnected
+/// before.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_message_is_dispatched_when_its_sender_disconnects_before_the_answer() {
     let broker = Harness::start(&[]).await;
@@ -266,7 +269,8 @@ async fn a_message_is_dispatched_when_its_sender_disconnects_before_the_answer()
     assert_eq!(readable, stored);
 }
 
-/// A message that a consumer sends back is delivered again through the retry topic. In the end it becomes a dead letter.
+/// A message that a consumer sends back is delivered again through the retry topic. In the end it becomes a dead
+/// letter.
 #[tokio::test(flavor = "multi_thread")]
 async fn messages_sent_back_are_retried_and_then_become_dead_letters() {
     let broker = Harness::start(&["messageDelayLevel=0s 0s 0s 0s 0s"]).await;

@@ -1,5 +1,5 @@
-//! A master with slaves that use the protocol of RocketMQ 4.9.8: which data they get, which slaves are refused, and which sends wait for
-//! them. The slaves are plain sockets; one sends the recorded data of a Java slave.
+//! A master with slaves that use the protocol of RocketMQ 4.9.8: which data they get, which slaves are refused, and
+//! which sends wait for them. The slaves are plain sockets; one sends the recorded data of a Java slave.
 
 use std::path::Path;
 use std::time::{Duration, Instant};

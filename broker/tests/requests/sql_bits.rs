@@ -1,5 +1,5 @@
-//! Precomputed results of SQL filters, which are stored as bits in the queue's extension file. A pull skips the messages that they exclude,
-//! and no others. Also `filterSupportRetry`.
+//! Precomputed results of SQL filters, which are stored as bits in the queue's extension file. A pull skips the
+//! messages that they exclude, and no others. Also `filterSupportRetry`.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -32,7 +32,8 @@ async fn stored(broker: &Harness, topic: &str, count: i64) {
     .await;
 }
 
-/// Pulls from the first message on, with the subscription of the group's heartbeat. Returns code, bodies and next offset.
+/// Pulls from the first message on, with the subscription of the group's heartbeat. Returns code, bodies and next
+/// offset.
 async fn by_heartbeat(broker: &Harness, topic: &str) -> (i32, Vec<String>, i64) {
     let mut pull = pull_request("G", topic, 0, ("", ""));
     pull.ext.set("sysFlag", "0");

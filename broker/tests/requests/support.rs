@@ -162,7 +162,8 @@ impl Harness {
     }
 
     async fn open(folder: Arc<TemporaryFolder>, mut local: LocalBroker) -> Self {
-        // Peers go on calling a broker that has stopped. The system could give its port to another test, and `ports` never does.
+        // Peers go on calling a broker that has stopped. The system could give its port to another test, and `ports`
+        // never does.
         let keys = local.keys.clone();
         if keys.config::<BrokerConfig>().get().server.listen_port == 0 {
             local.keys = local.keys.set("listenPort", ports::for_broker());

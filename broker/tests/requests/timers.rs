@@ -471,7 +471,8 @@ async fn a_full_disk_is_cleaned_around_timers_and_delays_none() {
     }
     let written = end(&broker);
     fill(&broker).await;
-    // The disk is to be above its limit and still have room. A queue file that is made after the measurement would take all of it.
+    // The disk is to be above its limit and still have room. A queue file that is made after the measurement would take
+    // all of it.
     broker.broker.settle().await;
     broker.broker.store.flush_queues().unwrap();
     let space = disk.space(broker.folder.path()).unwrap();

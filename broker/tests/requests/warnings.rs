@@ -94,7 +94,8 @@ async fn a_large_group_is_logged_only_when_a_member_subscribes_differently() {
     broker.stop().await;
 }
 
-/// After its start, the broker connects once to the address that it advertises to clients. The address may be a host name.
+/// After its start, the broker connects once to the address that it advertises to clients. The address may be a host
+/// name.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_advertised_address_that_does_not_answer_is_logged() {
     let lines = warnings();

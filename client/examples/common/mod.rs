@@ -6,8 +6,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use anyhow::{Result, bail};
 use minimq_client::{Client, StartFrom};
 
-/// A client for the cluster at `NAMESRV_ADDR`, or on this machine. The client's log goes to standard error. It shows, for example, why
-/// a handler failed.
+/// A client for the cluster at `NAMESRV_ADDR`, or on this machine. The client's log goes to standard error. It shows,
+/// for example, why a handler failed.
 pub async fn client() -> Result<Client> {
     // Fails for the second client of an example, which does no harm.
     let _ = tracing_subscriber::fmt()

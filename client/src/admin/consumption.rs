@@ -86,7 +86,8 @@ impl Admin {
             return Err(Error::Refused {
                 addr: "the cluster".to_owned(),
                 code: response::CONSUMER_NOT_ONLINE,
-                remark: "Not found the consumer group consume stats, because return offset table is empty, maybe the consumer not consume any message".to_owned(),
+                remark: "Not found the consumer group consume stats, because return offset table is empty, maybe the \
+                         consumer not consume any message".to_owned(),
             });
         }
         Ok(all)

@@ -202,8 +202,8 @@ impl Admin {
         Ok(ClusterFilters { brokers, missed })
     }
 
-    /// An attachment at one broker, with its last failures and log lines. These may quote messages, so the account must be allowed
-    /// to consume the topic as the group.
+    /// An attachment at one broker, with its last failures and log lines. These may quote messages, so the account must
+    /// be allowed to consume the topic as the group.
     pub async fn attached_filter(
         &self,
         addr: &str,

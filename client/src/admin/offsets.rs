@@ -132,7 +132,8 @@ impl Admin {
             .await
     }
 
-    /// As [`reset_offsets_at`](Self::reset_offsets_at), for members that use the C++ client, which reads another form of the offsets.
+    /// As [`reset_offsets_at`](Self::reset_offsets_at), for members that use the C++ client, which reads another form
+    /// of the offsets.
     #[doc(hidden)]
     pub async fn reset_cpp_offsets_at(
         &self,

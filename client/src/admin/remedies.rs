@@ -15,8 +15,8 @@ use crate::core::header_of;
 use crate::error::{Error, Result};
 
 impl Admin {
-    /// The dead letters of a group at a broker that were neither sent again nor discarded: ascending offsets in queue 0 of its
-    /// dead-letter topic (31005).
+    /// The dead letters of a group at a broker that were neither sent again nor discarded: ascending offsets in queue 0
+    /// of its dead-letter topic (31005).
     pub async fn open_dead_letters(&self, addr: &str, group: &str) -> Result<Vec<Range<i64>>> {
         let request =
             Command::request_with(request::GET_DEAD_LETTERS, &GetDeadLettersRequest { group });
@@ -25,8 +25,8 @@ impl Admin {
             .ok_or_else(|| Error::bad_answer(addr, "these are no ranges of offsets"))
     }
 
-    /// Sends at most 256 [open dead letters](Self::open_dead_letters) to their group again, in order (31006). Returns how many were
-    /// still open.
+    /// Sends at most 256 [open dead letters](Self::open_dead_letters) to their group again, in order (31006). Returns
+    /// how many were still open.
     pub async fn replay_dead_letters(
         &self,
         addr: &str,

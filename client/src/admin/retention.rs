@@ -68,7 +68,8 @@ impl Admin {
         }
     }
 
-    /// Makes a master the owner of its archive, as is needed after a restore (31073). The former owner can then only read it.
+    /// Makes a master the owner of its archive, as is needed after a restore (31073). The former owner can then only
+    /// read it.
     pub async fn adopt_archive(&self, addr: &str) -> Result<ArchiveAdoption> {
         let request = Command::request(request::ADOPT_ARCHIVE);
         if self.record_if_dry_run(addr, &request).is_some() {

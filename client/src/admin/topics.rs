@@ -40,7 +40,8 @@ pub(super) fn topic_request(topic: &TopicConfig, attributes: Option<&str>) -> Re
 }
 
 impl Admin {
-    /// Creates or changes a topic at one broker (17). Applications call [`Client::create_topic`](crate::Client::create_topic) instead.
+    /// Creates or changes a topic at one broker (17). Applications call
+    /// [`Client::create_topic`](crate::Client::create_topic) instead.
     pub async fn create_topic(&self, addr: &str, topic: &TopicConfig) -> Result<()> {
         self.send_topic(addr, topic, None).await
     }
@@ -138,7 +139,8 @@ impl Admin {
 
     /// Creates or changes a topic at every master of a cluster. Returns the addresses of the brokers.
     ///
-    /// It overwrites the settings of an existing topic. If the defaults will do, call [`Client::create_topic`](crate::Client::create_topic).
+    /// It overwrites the settings of an existing topic. If the defaults will do, call
+    /// [`Client::create_topic`](crate::Client::create_topic).
     pub async fn create_topic_in_cluster(
         &self,
         cluster: &str,

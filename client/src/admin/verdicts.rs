@@ -109,7 +109,8 @@ impl Admin {
         // The filter was attached after the message was stored, so the group may have consumed the message without it.
         if attachment.attached_timestamp > message.stored_ms() {
             let verdict = FilterVerdict::uncertain(format!(
-                "{explanation}. It was attached after the message was stored, so the group may have passed the message before"
+                "{explanation}. It was attached after the message was stored, so the group may have passed the message \
+                 before"
             ));
             return Ok(FilterVerdict {
                 blocks_queue,

@@ -92,8 +92,8 @@ impl std::fmt::Debug for PullConsumerBuilder {
 /// A consumer that the application polls. Cheap to clone. When the last clone is dropped, it ends as after
 /// [`stop`](Self::stop).
 ///
-/// Give each worker a clone, and let it keep that clone. A clone that polls marks only its own messages as consumed. If it is
-/// dropped before that, the other clones get them.
+/// Give each worker a clone, and let it keep that clone. A clone that polls marks only its own messages as consumed. If
+/// it is dropped before that, the other clones get them.
 #[derive(Clone)]
 #[must_use = "the consumer stops when its last clone is dropped"]
 pub struct PullConsumer {
@@ -151,11 +151,13 @@ impl PullConsumer {
         self.poller.poll(self.max_polled, timeout).await
     }
 
-    /// Marks all polled messages as consumed, and waits until the brokers have stored the offsets. A clone that
-    /// polls marks only its own messages. One that has never polled marks those of all clones, even if they are still being processed.
+    /// Marks all polled messages as consumed, and waits until the brokers have stored the offsets. A clone that polls
+    /// marks only its own messages. One that has never polled marks those of all clones, even if they are still being
+    /// processed.
     ///
     /// # Errors
-    /// An offset was not stored. It is [`Error::CommitLost`] if its queue has gone to another member, which gets the messages again.
+    /// An offset was not stored. It is [`Error::CommitLost`] if its queue has gone to another member, which gets the
+    /// messages again.
     pub async fn commit(&self) -> Result<()> {
         self.poller.finish_own_or_others(usize::MAX);
         self.handle.commit().await
@@ -187,7 +189,8 @@ impl PullConsumer {
         self.handle.positions().into_keys().collect()
     }
 
-    /// The queues that have a [problem](Self::status), such as a failed pull, with the reason. The consumer keeps trying.
+    /// The queues that have a [problem](Self::status), such as a failed pull, with the reason. The consumer keeps
+    /// trying.
     pub fn failing(&self) -> Vec<(MessageQueue, Error)> {
         let problems = self.status().problems.into_iter();
         problems

@@ -29,8 +29,8 @@ use crate::stats::ConsumerFigures;
 /// | one message, in order | [`run_ordered`](Self::run_ordered) | [`try_run_ordered`](Self::try_run_ordered) |
 /// | several messages | [`run_batched`](Self::run_batched) | [`try_run_batched`](Self::try_run_batched) |
 ///
-/// Write a handler that uses `?` as an `async fn`. In a closure, the compiler cannot infer the type of the error (E0282 or E0283),
-/// unless you name it as in the example of [`try_run`](Self::try_run).
+/// Write a handler that uses `?` as an `async fn`. In a closure, the compiler cannot infer the type of the error (E0282
+/// or E0283), unless you name it as in the example of [`try_run`](Self::try_run).
 #[must_use = "a consumer starts only with one of the methods `run…`"]
 pub struct PushConsumerBuilder {
     spec: ConsumerSpec,
@@ -159,8 +159,8 @@ impl PushConsumerBuilder {
         .await
     }
 
-    /// Starts the consumer. The messages of each queue are handled in order, one at a time. The handler returns `()`,
-    /// a `Result<(), E>` or an [`OrderedOutcome`]. After an error the queue pauses, then the message is delivered again.
+    /// Starts the consumer. The messages of each queue are handled in order, one at a time. The handler returns `()`, a
+    /// `Result<(), E>` or an [`OrderedOutcome`]. After an error the queue pauses, then the message is delivered again.
     ///
     /// ```no_run
     /// # async fn example(client: minimq_client::Client) -> minimq_client::Result<()> {
@@ -324,8 +324,9 @@ impl PushConsumer {
         }
     }
 
-    /// Commits the consumed messages now, and waits until the brokers have stored the offsets. Few programs need this, because the
-    /// consumer commits regularly and at its stop. It also fails if a commit was [lost](crate::Error::CommitLost) since the last call.
+    /// Commits the consumed messages now, and waits until the brokers have stored the offsets. Few programs need this,
+    /// because the consumer commits regularly and at its stop. It also fails if a commit was
+    /// [lost](crate::Error::CommitLost) since the last call.
     pub async fn try_commit(&self) -> Result<()> {
         self.handle.commit().await
     }

@@ -142,7 +142,8 @@ impl Settings {
         self.pull_batch.unwrap_or(default_batch as i32)
     }
 
-    /// How many bytes a pull requests, so that one answer does not use up a small budget. `None` leaves it to the broker.
+    /// How many bytes a pull requests, so that one answer does not use up a small budget. `None` leaves it to the
+    /// broker.
     pub(crate) fn pull_bytes(&self) -> Option<i32> {
         const MAX_ANSWER_BYTES: usize = 16 << 20;
         let bytes = self.limits.bytes.div_ceil(4);

@@ -113,8 +113,9 @@ pub(super) use shared_settings;
 /// The methods of every running consumer. `$kind` is the name of its type.
 macro_rules! status_and_stop {
     ($kind:literal) => {
-        /// Waits until the consumer has tried all its queues or brokers, and [is ready](crate::ConsumerStatus::is_ready). While no
-        /// broker has its topics, it keeps waiting, so give it a timeout if that is an error for you.
+        /// Waits until the consumer has tried all its queues or brokers, and [is
+        /// ready](crate::ConsumerStatus::is_ready). While no broker has its topics, it keeps waiting, so give it a
+        /// timeout if that is an error for you.
         ///
         /// You need not wait for this before producers send messages. Safe to cancel.
         ///
@@ -160,8 +161,8 @@ macro_rules! status_and_stop {
             self.handle.membership.health.events()
         }
 
-        /// Stops the consumer and all its clones. It waits for running handlers for the
-        /// [drain time](crate::PushConsumerBuilder::drain), commits what is consumed, and leaves the group. Messages that the
+        /// Stops the consumer and all its clones. It waits for running handlers for the [drain
+        /// time](crate::PushConsumerBuilder::drain), commits what is consumed, and leaves the group. Messages that the
         /// application has got and not acknowledged or committed are delivered again, also those of the last poll.
         ///
         /// The stop runs in its own task. It goes on if this call is cancelled, and every caller waits for its end.
@@ -172,7 +173,8 @@ macro_rules! status_and_stop {
             self.handle.stop().await
         }
 
-        /// Waits for the signal, and then calls [`stop`](Self::stop). It also returns if something else stops the consumer.
+        /// Waits for the signal, and then calls [`stop`](Self::stop). It also returns if something else stops the
+        /// consumer.
         ///
         /// ```no_run
         #[doc = concat!("# async fn example(consumer: minimq_client::", $kind, ") -> minimq_client::Result<()> {")]

@@ -44,7 +44,8 @@ pub struct ConsumerStatus {
 }
 
 impl ConsumerStatus {
-    /// The answer to a readiness probe. A degraded consumer is ready, so that one broker cannot take a whole service out of use.
+    /// The answer to a readiness probe. A degraded consumer is ready, so that one broker cannot take a whole service
+    /// out of use.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         matches!(self.state, ConsumerState::Ready | ConsumerState::Degraded)
@@ -126,8 +127,8 @@ pub enum ConsumerEvent {
         /// All queues that the consumer has in it now.
         queues: Vec<MessageQueue>,
     },
-    /// A queue continues at another offset: forwards if the broker has deleted unread messages, backwards if it has lost messages
-    /// and given their offsets to new ones.
+    /// A queue continues at another offset: forwards if the broker has deleted unread messages, backwards if it has
+    /// lost messages and given their offsets to new ones.
     OffsetMoved {
         /// The queue.
         queue: MessageQueue,
@@ -142,7 +143,8 @@ pub enum ConsumerEvent {
     Missed(u64),
 }
 
-/// The events of a consumer, as a [`Stream`]. It ends after [`ConsumerState::Stopped`], and does not keep the consumer running.
+/// The events of a consumer, as a [`Stream`]. It ends after [`ConsumerState::Stopped`], and does not keep the consumer
+/// running.
 #[must_use = "streams do nothing unless they are read"]
 pub struct ConsumerEvents(Pin<Box<dyn Stream<Item = ConsumerEvent> + Send + Sync>>);
 

@@ -65,14 +65,16 @@ impl Outgoing {
             producer.add_producer_properties(&mut message);
             if message.topic != first_topic || message.waits_for_store() != waits_for_store {
                 return Err(refuse(
-                    "all messages of a batch must have the same topic and the same setting for waiting until they are stored".to_owned(),
+                    "all messages of a batch must have the same topic and the same setting for waiting until they are \
+                     stored".to_owned(),
                 ));
             }
             if message.is_delayed() {
                 return Err(refuse("a batch cannot contain delayed messages".to_owned()));
             }
             if message.has_priority() {
-                return Err(refuse("a batch has one queue, so its messages cannot have priorities: send them one by one".to_owned()));
+                return Err(refuse("a batch has one queue, so its messages cannot have priorities: send them one by \
+                    one".to_owned()));
             }
             message.topic.clone_from(&topic);
             message.check(producer.settings.max_message_size)?;

@@ -104,7 +104,8 @@ impl ProducerState {
             || !routes.lost_masters(topic).is_empty()
     }
 
-    /// Whether a message may have to go to the set of its `DEDUP_ID`, and so cannot take the next queue or join a batch.
+    /// Whether a message may have to go to the set of its `DEDUP_ID`, and so cannot take the next queue or join a
+    /// batch.
     pub(super) fn may_need_dedup_routing(&self, message: &Message) -> bool {
         message.get_dedup_id().is_some()
             && self.may_reach_several_sets(&self.core.add_namespace(&message.topic))

@@ -52,7 +52,8 @@ impl ProducerState {
         Err(Error::Message {
             topic: outgoing.topic.clone(),
             reason: format!(
-                "its delay level is {level}, but the broker {addr} has levels 1 to {max_level}: a level is a place in the list messageDelayLevel, not a time"
+                "its delay level is {level}, but the broker {addr} has levels 1 to {max_level}: a level is a place in \
+                 the list messageDelayLevel, not a time"
             ),
         })
     }

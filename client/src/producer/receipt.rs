@@ -57,10 +57,11 @@ impl SendReceipt {
         handle.filter(|handle| handle.parse::<RecallHandle>().is_ok())
     }
 
-    /// Whether the topic had this message already, and so has not stored it again. The ids, the queue and the offset are then those
-    /// of the first copy. For a batch, whether that holds for all of its messages.
+    /// Whether the topic had this message already, and so has not stored it again. The ids, the queue and the offset
+    /// are then those of the first copy. For a batch, whether that holds for all of its messages.
     ///
-    /// Only a topic with the attribute `dedup.window` recognises duplicates. The first copy may be from an earlier attempt of this send.
+    /// Only a topic with the attribute `dedup.window` recognises duplicates. The first copy may be from an earlier
+    /// attempt of this send.
     pub fn is_duplicate(&self) -> bool {
         self.placements()
             .is_some_and(|all| duplicate_flags(all).all(|is_duplicate| is_duplicate))

@@ -1,10 +1,10 @@
 //! The real client skips nothing, whatever its application and its servers do.
 //!
-//! A seed chooses a [`scenario`], which [`play`] performs on a [`cluster`] of its own. The [`members`] of one group run the
-//! [`application`], and the [`ledger`] checks what they do.
+//! A seed chooses a [`scenario`], which [`play`] performs on a [`cluster`] of its own. The [`members`] of one group run
+//! the [`application`], and the [`ledger`] checks what they do.
 //!
-//! `MINIMQ_SEEDS=100..200` says which seeds are run, and `MINIMQ_HISTORY` how many events a failure shows. Time is real, so a seed
-//! repeats its scenario but not every race.
+//! `MINIMQ_SEEDS=100..200` says which seeds are run, and `MINIMQ_HISTORY` how many events a failure shows. Time is
+//! real, so a seed repeats its scenario but not every race.
 
 mod application;
 mod cluster;
@@ -77,7 +77,8 @@ fn passes(seed: u64) -> bool {
         return true;
     };
     eprintln!(
-        "seed {seed} fails. Repeat it with MINIMQ_SEEDS={seed}..{} cargo test --workspace --test client seeded:: -- --ignored\n{scenario}\n{report}\n",
+        "seed {seed} fails. Repeat it with MINIMQ_SEEDS={seed}..{} cargo test --workspace --test client seeded:: -- \
+         --ignored\n{scenario}\n{report}\n",
         seed + 1
     );
     false

@@ -115,7 +115,8 @@ pub(super) enum Command {
     Leave(Exit),
 }
 
-/// A position in the group, which one member after another holds. Broadcast members of one seat have the same instance name.
+/// A position in the group, which one member after another holds. Broadcast members of one seat have the same instance
+/// name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Seat(pub(super) usize);
 

@@ -1,4 +1,5 @@
-//! [`Fake`] is name server, broker and filter server at once. It records all requests, and tests can script its answers.
+//! [`Fake`] is name server, broker and filter server at once. It records all requests, and tests can script its
+//! answers.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -71,7 +72,8 @@ struct State {
     is_hung: Mutex<bool>,
     departure: Mutex<Option<Departure>>,
     members: Mutex<Vec<String>>,
-    /// Number of filter uploads to refuse because the filter is still being compiled. Pulls with a filter are refused until then.
+    /// Number of filter uploads to refuse because the filter is still being compiled. Pulls with a filter are refused
+    /// until then.
     refused_uploads: Mutex<usize>,
     wants_upload: Mutex<bool>,
     requests: Mutex<Vec<Command>>,
@@ -236,7 +238,8 @@ impl Fake {
         self.state.held.lock().len()
     }
 
-    /// Answers the held pull of the topic's queue 0 with messages that have these bodies. Waits for a pull if there is none.
+    /// Answers the held pull of the topic's queue 0 with messages that have these bodies. Waits for a pull if there is
+    /// none.
     pub async fn deliver(&self, topic: &str, bodies: &[&str]) {
         let own = |(pull, _): &(Command, Responder)| {
             pull.ext.get("topic") == Some(topic) && pull.ext.get("queueId") == Some("0")

@@ -1,5 +1,5 @@
-//! Checks during and after faults: every acknowledged message is delivered; ordered handlers of a queue run one at a time and in
-//! order; in the end every queue has exactly one owner.
+//! Checks during and after faults: every acknowledged message is delivered; ordered handlers of a queue run one at a
+//! time and in order; in the end every queue has exactly one owner.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

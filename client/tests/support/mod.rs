@@ -43,7 +43,8 @@ impl Cluster {
         Self::start_known_by("127.0.0.1", settings).await
     }
 
-    /// Starts a cluster whose clients reach the broker through a proxy. The proxy has the broker's port at another loopback address.
+    /// Starts a cluster whose clients reach the broker through a proxy. The proxy has the broker's port at another
+    /// loopback address.
     pub async fn start_behind_proxy() -> (Self, proxy::Proxy) {
         let cluster = Self::start_known_by(BEHIND, &[]).await;
         let (outer, inner) = (cluster.broker_addr(), format!("127.0.0.1:{}", cluster.port));

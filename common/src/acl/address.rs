@@ -14,7 +14,8 @@ use std::net::{IpAddr, Ipv4Addr};
 /// An entry that is not an address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "`{0}` is not an address: expected an IPv4 or IPv6 address, several by comma, a last part in braces as in 10.0.0.{{1,2}}, or a part that is * or a range as in 10.0.0.1-20"
+    "`{0}` is not an address: expected an IPv4 or IPv6 address, several by comma, a last part in braces as in \
+     10.0.0.{{1,2}}, or a part that is * or a range as in 10.0.0.1-20"
 )]
 pub struct AddressError(pub String);
 

@@ -64,7 +64,8 @@ impl Drop for RefusalWindow {
             }
         }
         if self.suppressed_count > 0 {
-            tracing::warn!(target: "audit", count = self.suppressed_count, "more refusals than the {MAX_LINES_PER_WINDOW} that are logged in {RATE_LIMIT_WINDOW:?}");
+            tracing::warn!(target: "audit", count = self.suppressed_count, "more refusals than the \
+                {MAX_LINES_PER_WINDOW} that are logged in {RATE_LIMIT_WINDOW:?}");
         }
     }
 }

@@ -89,7 +89,8 @@ impl CatalogUsers {
 
 fn unreadable_user_message(name: &str) -> String {
     format!(
-        "this release cannot read the user {name} in the catalog, and refuses that user: upgrade this broker, or delete the user"
+        "this release cannot read the user {name} in the catalog, and refuses that user: upgrade this broker, or \
+         delete the user"
     )
 }
 
@@ -242,7 +243,8 @@ impl Users {
                 value.other = old.ok_or_else(|| unreadable_user_message(name))?.other;
             }
             if entry_bytes(&key, &value.encode().0) > limit {
-                return Err(format!("the policies of {name} may take {} KiB in the catalog: delete some entries, or replace names by prefixes", limit >> 10).into());
+                return Err(format!("the policies of {name} may take {} KiB in the catalog: delete some entries, or \
+                    replace names by prefixes", limit >> 10).into());
             }
             edits.set(name, &value);
         }

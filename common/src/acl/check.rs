@@ -413,7 +413,8 @@ impl AccessControl {
         self.check_via(request, None, needs)
     }
 
-    /// Checks a request that a proxy makes for an SDK client. White lists do not count, because the connection is the proxy's.
+    /// Checks a request that a proxy makes for an SDK client. White lists do not count, because the connection is the
+    /// proxy's.
     ///
     /// # Errors
     /// The first [`AclError`], checking in the same order as RocketMQ's `PlainPermissionManager`.

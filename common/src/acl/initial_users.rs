@@ -97,7 +97,8 @@ fn create_once(users: &mut Users, info: &UserInfo) -> Result<(), AclFileError> {
             .create(info, true)
             .map_err(|error| invalid_user_error(name, &error))?,
         None => tracing::warn!(
-            "the configured user {name} is not created, because it was deleted or another Super user exists: `mqadmin user create` adds it"
+            "the configured user {name} is not created, because it was deleted or another Super user exists: `mqadmin \
+             user create` adds it"
         ),
         Some(user) if Some(&user.password.0) != info.password.as_ref() => tracing::warn!(
             "the user {name} keeps its password, which is not the configured one: `mqadmin user alter` changes it"

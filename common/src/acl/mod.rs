@@ -296,7 +296,8 @@ impl AccessControl {
         names.sort();
         (!names.is_empty()).then(|| {
         format!(
-            "anyone can sign as {}, because the secrets of the example plain_acl.yml are published: set secrets of your own",
+            "anyone can sign as {}, because the secrets of the example plain_acl.yml are published: set secrets of \
+             your own",
             names.join(" and ")
         )
     })

@@ -292,7 +292,8 @@ pub const REQUIRED_RIGHTS: &[RequirementRow] = {
             requirements: &[OtherAccounts(Inspect)],
         },
         RequirementRow {
-            what: "the broker's settings, totals, replication and standing in the catalog; the version of the accounts; check an expression",
+            what: "the broker's settings, totals, replication and standing in the catalog; the version of the \
+                   accounts; check an expression",
             codes: &[
                 GET_BROKER_CONFIG,
                 GET_BROKER_RUNTIME_INFO,
@@ -375,7 +376,8 @@ pub const REQUIRED_RIGHTS: &[RequirementRow] = {
             requirements: &[Cluster(Update)],
         },
         RequirementRow {
-            what: "change the broker's settings, accounts, consume modes and filters; clean up; resume a transaction; change the master; begin a backup; join a catalog",
+            what: "change the broker's settings, accounts, consume modes and filters; clean up; resume a transaction; \
+                   change the master; begin a backup; join a catalog",
             codes: &[
                 UPDATE_BROKER_CONFIG,
                 UPDATE_AND_CREATE_ACL_CONFIG,

@@ -178,8 +178,8 @@ impl UserFile {
     /// of the rules are notified.
     fn refuse_rollback(&mut self) -> Poll {
         let load_error = format!(
-            "{} is older than the users in force, or not of their catalog, so it does not count. The broker writes it again when it \
-             reaches the catalog or its master",
+            "{} is older than the users in force, or not of their catalog, so it does not count. The broker writes it \
+             again when it reaches the catalog or its master",
             self.path.display()
         );
         if self.load_error.as_ref() == Some(&load_error) {
@@ -230,8 +230,8 @@ impl UserFile {
     pub(super) fn unsaved_warning(&self) -> Option<String> {
         self.unsaved.as_ref().map(|unsaved| {
             format!(
-                "a withdrawal of rights is in force but not stored, so a restart would undo it. The running broker stores it as soon \
-                 as it can: {}",
+                "a withdrawal of rights is in force but not stored, so a restart would undo it. The running broker \
+                 stores it as soon as it can: {}",
                 self.load_error.as_ref().unwrap_or(&unsaved.cause)
             )
         })

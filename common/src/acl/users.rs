@@ -40,8 +40,9 @@ impl UserError {
     pub fn switched_off() -> Self {
         Self::new(
             response::SYSTEM_ERROR,
-            "this broker has no users: run `minimq node` with --key, which has them (docs/operate/deploy.md). With separate roles, start \
-             the broker with authenticationEnabled=true, authorizationEnabled=true, and initAuthenticationUser or migrateAuthFromV1Enabled=true",
+            "this broker has no users: run `minimq node` with --key, which has them (docs/operate/deploy.md). With \
+             separate roles, start the broker with authenticationEnabled=true, authorizationEnabled=true, and \
+             initAuthenticationUser or migrateAuthFromV1Enabled=true",
         )
     }
 
@@ -104,7 +105,10 @@ impl Users {
             .into());
         }
         if user.password.0.is_empty() {
-            return Err(format!("the new user {name} needs a password. To copy users, use copyUser of mini-MQ's mqadmin").into());
+            return Err(format!(
+                "the new user {name} needs a password. To copy users, use copyUser of mini-MQ's mqadmin"
+            )
+            .into());
         }
         if self.by_name.len() >= MAX_USERS {
             return Err(format!("a broker has at most {MAX_USERS} users: delete one first").into());
@@ -211,7 +215,11 @@ impl Users {
         // `mqadmin` cannot name a policy, and would otherwise report success while the entry stays active.
         if policies == *user.policies && policies.entries().any(|entry| entry.pattern == pattern) {
             let policy = keyword_of(&policy, &POLICY_TYPES);
-            return Err(format!("the entry for {pattern} is not in the {policy} policy: name the other one with --policyType of mini-MQ's mqadmin").into());
+            return Err(format!(
+                "the entry for {pattern} is not in the {policy} policy: name the other one with --policyType of \
+                 mini-MQ's mqadmin"
+            )
+            .into());
         }
         user.policies = Arc::new(policies);
         Ok(())
@@ -378,6 +386,7 @@ fn policy_type(text: Option<&str>) -> Result<PolicyType, String> {
 }
 
 fn unknown_user_error(name: &str) -> UserError {
-    format!("there is no user {name:.MAX_CREDENTIAL_LEN$}: `mqadmin user list` shows the users, and `user create` adds one")
+    format!("there is no user {name:.MAX_CREDENTIAL_LEN$}: `mqadmin user list` shows the users, and `user create` adds \
+             one")
         .into()
 }

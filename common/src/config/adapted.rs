@@ -24,6 +24,7 @@ pub(super) fn clamped(key: &str, value: &str) -> Option<Clamped> {
 /// Advice on what to use instead of a RocketMQ key that mini-MQ does not have.
 pub(super) fn replacement_advice(key: &str) -> Option<&'static str> {
     key.starts_with("tiered").then_some(
-        "it has no effect; in place of tiered storage, set archiveLocation and give topics a reserve.time (docs/operate/retain.md)",
+        "it has no effect; in place of tiered storage, set archiveLocation and give topics a reserve.time \
+         (docs/operate/retain.md)",
     )
 }

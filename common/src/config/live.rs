@@ -681,7 +681,8 @@ fn expand_paths<T: Section>(
             warnings.push(Warning::Literal {
                 origin: origin.clone(),
                 key: key.name.to_owned(),
-                reason: "the path exists letter by letter, so ~ and $ are not expanded; move it, and write the whole path",
+                reason: "the path exists letter by letter, so ~ and $ are not expanded; move it, and write the whole \
+                         path",
             });
             continue;
         }

@@ -10,9 +10,11 @@
 use super::security;
 use crate::similar::most_similar;
 
-const ELECTION_ADVICE: &str = "to have copies and a new master without an operator, set enableControllerMode=true and brokerRole=SYNC_MASTER (docs/operate/replicate.md)";
+const ELECTION_ADVICE: &str = "to have copies and a new master without an operator, set enableControllerMode=true and \
+    brokerRole=SYNC_MASTER (docs/operate/replicate.md)";
 const CHECKSUM_ADVICE: &str = "only bodies have a checksum; checkCRCOnRecover=true checks it";
-const STORE_FORMAT_ADVICE: &str = "mini-MQ keeps the files of RocketMQ 4.x; start it with an empty store, or as a slave of this broker";
+const STORE_FORMAT_ADVICE: &str = "mini-MQ keeps the files of RocketMQ 4.x; start it with an empty store, or as a \
+    slave of this broker";
 
 /// Each row has a key, its harmless values, and advice on what to use instead.
 const UNSUPPORTED_KEYS: &[(&str, &[&str], &str)] = &[
@@ -37,7 +39,8 @@ const UNSUPPORTED_KEYS: &[(&str, &[&str], &str)] = &[
     (
         "messageStorePlugIn",
         &[],
-        "the store has no plug-ins; to keep messages beyond fileReservedTime, as tiered storage does, set archiveLocation and give topics a reserve.time (docs/operate/retain.md)",
+        "the store has no plug-ins; to keep messages beyond fileReservedTime, as tiered storage does, set \
+         archiveLocation and give topics a reserve.time (docs/operate/retain.md)",
     ),
     (
         "tls.config.file",

@@ -60,10 +60,11 @@ const NEGATIONS: &[&str] = &[
 const TUNING_WORDS: &[&str] = &["cache", "interval"];
 
 // Both texts continue an error message after the word "expected".
-const ACCESS_ADVICE: &str = "a key that this program reads. Brokers and filter servers check clients with aclEnable=true, or with \
-    authenticationEnabled=true and authorizationEnabled=true; name servers with aclEnable=true. A proxy leaves the check to the brokers";
-const TLS_ADVICE: &str = "a key that this program reads. TLS is set by tls.server.mode=enforcing, tls.server.certPath and \
-    tls.server.keyPath, and towards other servers by tls.enable=true";
+const ACCESS_ADVICE: &str = "a key that this program reads. Brokers and filter servers check clients with \
+    aclEnable=true, or with authenticationEnabled=true and authorizationEnabled=true; name servers with \
+    aclEnable=true. A proxy leaves the check to the brokers";
+const TLS_ADVICE: &str = "a key that this program reads. TLS is set by tls.server.mode=enforcing, tls.server.certPath \
+    and tls.server.keyPath, and towards other servers by tls.enable=true";
 
 /// If this unrecognized setting requests security, returns the advice for the error message.
 pub(super) fn rejection_reason(key: &str, value: &str) -> Option<&'static str> {
@@ -164,14 +165,16 @@ mod tests {
 
     #[test]
     fn a_wish_for_security_is_known_in_any_spelling() {
-        let asking = "enableAcl=true enableACL=true ENABLEACL=1 acl.enable=yes ACL_ENABLE=true enableACLCheck=true acl= [tls]= \
-            tlsMode=enforcing TLSMODE=enforcing useTLS=true sslEnabled=true tlsCertPath=/a tlsTestModeEnable=false \
-            -Dtls.enable=true \"authenticationEnabled\"=true, allowAnonymous=false enableAccessControl=true security.protocol=SSL";
+        let asking = "enableAcl=true enableACL=true ENABLEACL=1 acl.enable=yes ACL_ENABLE=true enableACLCheck=true \
+                      acl= [tls]= tlsMode=enforcing TLSMODE=enforcing useTLS=true sslEnabled=true tlsCertPath=/a \
+                      tlsTestModeEnable=false -Dtls.enable=true \"authenticationEnabled\"=true, allowAnonymous=false \
+                      enableAccessControl=true security.protocol=SSL";
         for pair in asking.split_whitespace() {
             assert!(first_security_setting(pair).is_some(), "{pair}");
         }
-        let harmless = "enableAcl=false tlsMode=disabled tlsCertPath= tlsTestModeEnable=true aclCacheMaxNum=1000 author=me \
-            tlsCertWatchIntervalMs=5 filterDataCleanTimeSpan=1 grpcBossLoopNum=1 oracle=true accessKey=a accessMessageInMemoryHotRatio=26";
+        let harmless = "enableAcl=false tlsMode=disabled tlsCertPath= tlsTestModeEnable=true aclCacheMaxNum=1000 \
+                        author=me tlsCertWatchIntervalMs=5 filterDataCleanTimeSpan=1 grpcBossLoopNum=1 oracle=true \
+                        accessKey=a accessMessageInMemoryHotRatio=26";
         assert_eq!(first_security_setting(harmless), None);
     }
 }

@@ -153,7 +153,8 @@ impl Sources {
         let warning = |name: &String| Warning::Literal {
             origin: Origin::Environment(name.clone()),
             key: name.trim_start_matches(ENV_PREFIX).to_owned(),
-            reason: "it has no effect, because no key is spelt so: write the key in upper case, without _ between its words",
+            reason: "it has no effect, because no key is spelt so: write the key in upper case, without _ between its \
+                     words",
         };
         names.filter(is_misspelt).map(warning).collect()
     }

@@ -500,7 +500,9 @@ fn updates_are_stored_beside_comments_and_other_keys_and_come_back() {
         .unwrap();
     assert_eq!(
         fs::read_to_string(&path).unwrap(),
-        "# mine\nbrokerName = \\u00FCn\\u00EF \\\\x\n\nlisten.extra=1\nlistenPort=77\nlongPollingEnable=false\nheldPulls=9\n"
+        "# mine\nbrokerName = \\u00FCn\\u00EF \\\\x\n\n\
+         listen.extra=1\nlistenPort=77\n\
+         longPollingEnable=false\nheldPulls=9\n"
     );
     assert_eq!(
         fs::read_to_string(crate::atomic_file::backup_path(&path)).unwrap(),
@@ -609,7 +611,8 @@ fn readers_see_whole_updates_only() {
 
 proptest! {
     #[test]
-    fn any_update_is_taken_whole_or_not_at_all(text in "((heldPulls|ratio|brokerName|listenPort|tls.server.keyPassword|x)[=: ].{0,5}\n){0,4}") {
+    fn any_update_is_taken_whole_or_not_at_all(text in "((heldPulls|ratio|brokerName|listenPort|tls.server.keyPassword|x)[=: \
+        ].{0,5}\n){0,4}") {
         let config = load(&Sources::default()).unwrap();
         let before = config.print_all();
         if config.update_text(text.as_bytes()).is_err() {

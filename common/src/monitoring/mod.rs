@@ -147,7 +147,8 @@ pub struct Node {
 /// The address for metrics cannot be used.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "metrics cannot be served on {address}: {source}. Set metricsPromExporterHost and metricsPromExporterPort to an address of this machine and a free port"
+    "metrics cannot be served on {address}: {source}. Set metricsPromExporterHost and metricsPromExporterPort to an \
+     address of this machine and a free port"
 )]
 pub struct MonitoringError {
     address: String,
@@ -190,7 +191,8 @@ impl std::fmt::Debug for MonitoringState {
 }
 
 impl Monitoring {
-    /// Starts the HTTP server if the configuration says so, with the TLS settings of the role. Must be called inside a tokio runtime.
+    /// Starts the HTTP server if the configuration says so, with the TLS settings of the role. Must be called inside a
+    /// tokio runtime.
     ///
     /// # Errors
     /// The address is in use or does not belong to this machine, or the certificate cannot be used.
@@ -281,8 +283,8 @@ fn dropped_series_warning(
     (!new.is_empty()).then(|| {
         format!(
             "/metrics lacks series: {}. Each topic and group has its own, and a metric has at most \
-             metricsOtelCardinalityLimit={series_limit}. Set that key higher and start again, or delete topics and groups \
-             that nobody needs",
+             metricsOtelCardinalityLimit={series_limit}. Set that key higher and start again, or delete topics and \
+             groups that nobody needs",
             new.join(", ")
         )
     })

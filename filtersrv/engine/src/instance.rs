@@ -173,8 +173,8 @@ impl<'i> Batch<'i> {
         }
     }
 
-    /// As [`Batch::run`], but a message that exceeds the engine's time limit gets a second try on a new instance. The time may
-    /// have gone into collecting the garbage of earlier messages, or into a pause of the virtual machine.
+    /// As [`Batch::run`], but a message that exceeds the engine's time limit gets a second try on a new instance. The
+    /// time may have gone into collecting the garbage of earlier messages, or into a pause of the virtual machine.
     pub(crate) fn run_with_retry(&mut self, message: &MessageView<Bytes>) -> Result<bool, Failure> {
         let verdict = self.run(message);
         let host = self.instance.store.data();

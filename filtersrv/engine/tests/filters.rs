@@ -172,8 +172,8 @@ fn each_refusal_names_the_fault() {
         (
             format!("(module (import \"minimq\" \"shutdown\" (func)) {head} {filter})"),
             "import minimq.shutdown is not allowed; a filter may import minimq.property, minimq.property_i64, \
-             minimq.property_f64, minimq.property_count, minimq.property_name, minimq.text, minimq.number, minimq.body, \
-             minimq.log and env.abort",
+             minimq.property_f64, minimq.property_count, minimq.property_name, minimq.text, minimq.number, \
+             minimq.body, minimq.log and env.abort",
         ),
         (
             format!("(module (import \"minimq\" \"text\" (func (param i64))) {head} {filter})"),

@@ -188,7 +188,8 @@ fn unsupported_imports_and_exports_are_refused() {
         ),
         (
             format!(
-                "(module (import \"minimq\" \"body\" (func (param i64 i32 i32) (result i32))) {MEMORY} {MARKER} {FILTER})"
+                "(module (import \"minimq\" \"body\" (func (param i64 i32 i32) (result i32))) {MEMORY} {MARKER} \
+                 {FILTER})"
             ),
             "import minimq.body must be a function (i32, i32, i32) -> i32",
         ),

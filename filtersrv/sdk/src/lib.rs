@@ -13,9 +13,9 @@
 //! assert!(!keep(&Message::new("TopicA")));
 //! ```
 //!
-//! If the crate is built as a `cdylib` for `wasm32-unknown-unknown`, the function is exported to the filter server
-//! (ABI 1). On other targets a test creates the [`Message`]. A filter must be a pure function of the message and its parameters: after a
-//! restart or a rebalance messages are filtered again, perhaps by another instance.
+//! If the crate is built as a `cdylib` for `wasm32-unknown-unknown`, the function is exported to the filter server (ABI
+//! 1). On other targets a test creates the [`Message`]. A filter must be a pure function of the message and its
+//! parameters: after a restart or a rebalance messages are filtered again, perhaps by another instance.
 //!
 //! # Errors
 //!

@@ -64,7 +64,8 @@ fn serve<S: Read + Write>(
                 Some((_, body)) => {
                     counter.fetch_add(1, Ordering::SeqCst);
                     let length = body.len();
-                    write!(stream, "HTTP/1.1 200 OK\r\nETag: \"v1\"\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n")
+                    write!(stream, "HTTP/1.1 200 OK\r\nETag: \"v1\"\r\nContent-Length: {length}\r\nConnection: \
+                                    close\r\n\r\n")
                         .and_then(|()| stream.write_all(body))
                 }
                 None => write!(

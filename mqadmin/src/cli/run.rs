@@ -272,7 +272,8 @@ fn execute(
             warn(&format!("mqadmin {name}: {set}"));
         }
         for master in cx.admin.masters_without_slave() {
-            warn(&format!("mqadmin {name}: warning: {master} has no slave in sync, so the change is on that broker only"));
+            warn(&format!("mqadmin {name}: warning: {master} has no slave in sync, so the change is on that broker \
+                           only"));
         }
         // "Not found" is not certain while a set is unreached.
         outcome.map_err(|failure| if unreached.is_empty() { failure } else { failure.into_inconclusive() })

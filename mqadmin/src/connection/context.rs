@@ -360,7 +360,13 @@ impl Context {
         let stats = self.admin.topic_stats_at(master, topic).await;
         // Anything but a definite "no such topic" means that the set may have the topic.
         if !stats.is_err_and(|error| error.code() == Some(response::TOPIC_NOT_EXIST)) {
-            self.reach.record_unreached(set, &format!("it is outside the catalog, so clients do not see its part of topic {topic}. `mqadmin cluster join {set}` admits it"));
+            self.reach.record_unreached(
+                set,
+                &format!(
+                    "it is outside the catalog, so clients do not see its part of topic {topic}. `mqadmin cluster join \
+                     {set}` admits it"
+                ),
+            );
         }
     }
 

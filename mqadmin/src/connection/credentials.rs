@@ -47,7 +47,10 @@ pub(crate) fn explicit_account(args: &CommonArgs) -> Result<Option<Account>, Fai
         .clone()
         .or_else(|| variable("MINIMQ_SECRET_KEY"));
     if access.is_some() && args.credentials.is_some() {
-        return Err(Failure::Usage("--credentials has no effect with --access-key or MINIMQ_ACCESS_KEY: give only one account".to_owned()));
+        return Err(Failure::Usage(
+            "--credentials has no effect with --access-key or MINIMQ_ACCESS_KEY: give only one account"
+                .to_owned(),
+        ));
     }
     match (access, secret) {
         (Some(access_key), Some(secret_key)) => Ok(Some(Account {

@@ -145,7 +145,11 @@ impl Target {
             return Ok(vec![cx.broker_addr(broker).await?]);
         }
         let Some(cluster) = &self.cluster else {
-            return Err(Failure::Usage("give a broker with -b host:port, or a cluster with -c NAME (a broker's name will do too; `mqadmin cluster list` shows them)".to_owned()));
+            return Err(Failure::Usage(
+                "give a broker with -b host:port, or a cluster with -c NAME (a broker's name will do too; `mqadmin \
+                 cluster list` shows them)"
+                    .to_owned(),
+            ));
         };
         let brokers = cx.reachable(Some(cluster), needs).await?;
         if brokers.is_empty() {

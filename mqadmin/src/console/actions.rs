@@ -219,7 +219,8 @@ async fn preview_effect(action: &Action, site: &Site, fields: &Fields) -> Result
                 .ok_or_else(|| Failure::Usage(format!("{topic} is not a topic of dead letters")))?;
             let message = super::message::find(&site.cx, fields).await?;
             Ok(html! {
-                p { "Message " b { (message.id()) } " will be delivered to group " (group_link(group)) " once more. If the group fails again, the message becomes a dead letter again." }
+                p { "Message " b { (message.id()) } " will be delivered to group " (group_link(group)) " once more. If \
+                    the group fails again, the message becomes a dead letter again." }
             })
         }
     }

@@ -62,7 +62,8 @@ async fn groups_page(site: &Site, fields: &Fields) -> Result<Page, Failure> {
         .text("Group", |(group, _)| link(group))
         .number("Dead letters", |(_, count)| *count);
     let body = html! {
-        p { "Messages that a group has failed to consume too often. They are listed until you send them again or discard them." }
+        p { "Messages that a group has failed to consume too often. They are listed until you send them again or \
+             discard them." }
         (name_search(PATH, fields, "Group name", html! {}))
         @if page_rows.is_empty() { (empty("No dead letter found.")) } @else { (table) }
         (page_links)
@@ -190,7 +191,8 @@ pub(super) async fn preview_effect(
     Ok(html! {
         p {
             b { (number(selected)) } " of the " (count(dead_letters.count(), "dead letter")) " of group " (group_link(group))
-            @if is_replay { " will be delivered to the group once more. A message that keeps failing becomes a dead letter again." }
+            @if is_replay { " will be delivered to the group once more. A message that keeps failing becomes a dead \
+                             letter again." }
             @else { " will be discarded. The group will not receive a discarded message." }
         }
     })

@@ -79,7 +79,8 @@ async fn search_by_key_or_id(
     // The brokers' key index stores times only to the second. If one second has more matches than a lookup returns, the
     // next lookup returns the same messages again, and paging cannot continue.
     let notice = (has_more && rows.is_empty()).then(|| {
-        format!("A search finds only the newest {MAX_LOOKUP_RESULTS} matches of one second. For older ones, enter an earlier time in \"Stored before\".")
+        format!("A search finds only the newest {MAX_LOOKUP_RESULTS} matches of one second. For older ones, enter an \
+                 earlier time in \"Stored before\".")
     });
     rows.truncate(next_page_start.unwrap_or(usize::MAX));
     let older_link = rows.last().filter(|_| has_more).map(|(row, _)| {

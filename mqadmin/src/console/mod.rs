@@ -138,7 +138,8 @@ fn build_guard(cx: &Context, args: &ConsoleArgs) -> Result<Guard, Failure> {
     };
     if guard.account.is_none() && (guard.is_exposed || guard.proxy_name.is_some()) {
         return Err(Failure::Usage(
-            "the console serves other machines only with an account: set --access-key and MINIMQ_SECRET_KEY. Or leave out --host and --proxyName, and connect through ssh -L 9877:127.0.0.1:9877".to_owned(),
+            "the console serves other machines only with an account: set --access-key and MINIMQ_SECRET_KEY. Or leave \
+             out --host and --proxyName, and connect through ssh -L 9877:127.0.0.1:9877".to_owned(),
         ));
     }
     Ok(guard)
@@ -175,9 +176,9 @@ pub struct Console {
 }
 
 impl Console {
-    /// Starts a console for the cluster of these name servers. It listens on loopback, on `port` or on a free port if that is in
-    /// use. Like `mqadmin`, it takes its account from the environment or else from `conf/tools.yml`.
-    /// `tls` holds the servers' `tls.*` settings as pairs of key and value.
+    /// Starts a console for the cluster of these name servers. It listens on loopback, on `port` or on a free port if
+    /// that is in use. Like `mqadmin`, it takes its account from the environment or else from `conf/tools.yml`. `tls`
+    /// holds the servers' `tls.*` settings as pairs of key and value.
     ///
     /// # Errors
     /// One sentence that says why the console did not start.
@@ -189,8 +190,8 @@ impl Console {
         Self::start_on(name_servers, (Ipv4Addr::LOCALHOST, port).into(), tls, false)
     }
 
-    /// As [`start_with`](Self::start_with), for a cluster with access control. Unless the console finds an account of its own, visitors
-    /// sign in with any account of the cluster, and have its rights.
+    /// As [`start_with`](Self::start_with), for a cluster with access control. Unless the console finds an account of
+    /// its own, visitors sign in with any account of the cluster, and have its rights.
     ///
     /// # Errors
     /// One sentence that says why the console did not start.

@@ -31,7 +31,8 @@ const TABS: [(&str, &str); 10] = [
     ("/diagnosis", "Diagnosis"),
 ];
 
-const ICON: &str = "data:image/svg+xml,%3Csvg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 16 16'%3E%3Cpath fill='%232f7ae5' d='M1 2h14v3H1zm0 5h10v3H1zm0 5h6v3H1z'/%3E%3C/svg%3E";
+const ICON: &str = "data:image/svg+xml,%3Csvg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 16 16'%3E%3Cpath \
+    fill='%232f7ae5' d='M1 2h14v3H1zm0 5h10v3H1zm0 5h6v3H1z'/%3E%3C/svg%3E";
 
 pub(super) struct Page {
     pub(super) title: String,

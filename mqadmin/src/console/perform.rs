@@ -212,7 +212,8 @@ async fn handle_dead_letters(
     let sentences = match handling {
         DeadLetterAction::Replay => html! {
             "You sent " (letters) " to group " (group_link(group)) " again. The group has " (left) " left. "
-            "Replayed messages wait in the group's retry topic until a member reads them. Pull consumers do not read that topic."
+            "Replayed messages wait in the group's retry topic until a member reads them. Pull consumers do not read \
+             that topic."
         },
         DeadLetterAction::Discard => html! {
             "You discarded " (letters) " of group " (group_link(group)) ". The group has " (left) " left."

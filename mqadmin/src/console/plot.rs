@@ -138,7 +138,8 @@ fn format_value(value: f64) -> String {
     }
 }
 
-/// A plot with scales of values and times. Their labels are outside the drawing, which is stretched to the page's width.
+/// A plot with scales of values and times. Their labels are outside the drawing, which is stretched to the page's
+/// width.
 pub(super) fn plot(title: &str, times: &VecDeque<i64>, lines: &[Line<'_>]) -> Markup {
     let time_of_day = |ms: i64| {
         let time = text::time_or_na(ms);

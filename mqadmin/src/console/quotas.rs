@@ -19,7 +19,8 @@ pub(super) async fn list(site: &Site, query: &Fields) -> Result<Page, Failure> {
             (quotas_table(page_rows))
             (page_links)
             @if let Some(note) = totals_note(&quotas) { p.dim { (note) } }
-            p.dim { "A quota is limiting if it has refused or held a request in the last minute. Dropped requests are one-way sends." }
+            p.dim { "A quota is limiting if it has refused or held a request in the last minute. Dropped requests are \
+                     one-way sends." }
         }
         p.dim {
             "Set quotas with " code { "mqadmin quota set" } "."

@@ -78,8 +78,8 @@ struct Counters {
 /// The counters of all masters, by address.
 type Totals = BTreeMap<String, Counters>;
 
-/// Messages received and delivered per second between two samples. `None` if a master has restarted or changed, because its
-/// counters do not cover that time.
+/// Messages received and delivered per second between two samples. `None` if a master has restarted or changed, because
+/// its counters do not cover that time.
 fn rates(before: &Totals, now: &Totals, elapsed_ms: i64) -> Option<(f64, f64)> {
     if elapsed_ms <= 0 || now.is_empty() || before.len() != now.len() {
         return None;

@@ -27,7 +27,8 @@ const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(120);
 const BACKOFF: Duration = Duration::from_millis(500);
 
 /// Pages have no scripts, load nothing from other sites, and cannot be embedded in other pages.
-const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; style-src 'self'; img-src data:; form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
+const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; style-src 'self'; img-src data:; form-action 'self'; \
+    base-uri 'none'; frame-ancestors 'none'";
 
 /// Whose account signs the requests to the cluster.
 pub(super) enum Accounts {
@@ -155,7 +156,8 @@ async fn refuse(refusal: Refusal) -> Response {
     let (status, text) = match refusal {
         Refusal::ForeignHost => (
             "421 Misdirected Request",
-            "The console accepts only the host names localhost and 127.0.0.1. If a proxy serves it under another name, start it with --proxyName NAME.\n",
+            "The console accepts only the host names localhost and 127.0.0.1. If a proxy serves it under another name, \
+             start it with --proxyName NAME.\n",
         ),
         Refusal::ForeignOrigin => (
             "403 Forbidden",
@@ -163,7 +165,8 @@ async fn refuse(refusal: Refusal) -> Response {
         ),
         Refusal::NoAccount | Refusal::WrongAccount => (
             "401 Unauthorized",
-            "Sign in with a user and its password, or an access key and its secret key. A console that was started with an account accepts only that one.\n",
+            "Sign in with a user and its password, or an access key and its secret key. A console that was started \
+             with an account accepts only that one.\n",
         ),
         Refusal::Unverified => (
             "502 Bad Gateway",

@@ -44,7 +44,8 @@ pub(crate) enum Failure {
     Syntax(#[from] clap::Error),
     /// The cluster does not exist. The text begins as in RocketMQ's `mqadmin`, because scripts look for it.
     #[error(
-        "[error] Make sure the specified clusterName exists or the name server connected to is correct: no cluster {cluster}; known: {known}"
+        "[error] Make sure the specified clusterName exists or the name server connected to is correct: no cluster \
+         {cluster}; known: {known}"
     )]
     UnknownCluster { cluster: String, known: String },
     #[error("{0}")]
@@ -254,7 +255,8 @@ fn advice(error: &Error) -> Option<&'static str> {
             return advice_for_cause(cause);
         }
         Error::NameServers { .. } | Error::NoNameServer => {
-            "Is `minimq` running? If it runs elsewhere, give the name server's address with -n host:port or NAMESRV_ADDR (the usual port is 9876)"
+            "Is `minimq` running? If it runs elsewhere, give the name server's address with -n host:port or \
+             NAMESRV_ADDR (the usual port is 9876)"
         }
         Error::TopicNotFound { .. } => {
             "`mqadmin topic list` lists the topics, `mqadmin topic create` makes one"
@@ -271,7 +273,8 @@ fn advice(error: &Error) -> Option<&'static str> {
             "check that the broker is running and that its brokerIP1 is reachable from here"
         }
         Error::NoFilterServer { .. } => {
-            "`mqadmin cluster health` checks the filter servers. With separate roles, start mqfiltersrv beside the broker"
+            "`mqadmin cluster health` checks the filter servers. With separate roles, start mqfiltersrv beside the \
+             broker"
         }
         Error::SendFailed { source, .. } | Error::Interrupted { source } => return advice(source),
         _ if Cause::of(error) == Some(Cause::Fenced) => return None,
@@ -280,7 +283,8 @@ fn advice(error: &Error) -> Option<&'static str> {
                 "`mqadmin cluster list` shows the master; during a handover, try again in a few seconds"
             }
             RefusalKind::DiskFull => {
-                "free some space on the broker's disk; `mqadmin topic top` shows what fills it, and docs/operate/retain.md the way out"
+                "free some space on the broker's disk; `mqadmin topic top` shows what fills it, and \
+                 docs/operate/retain.md the way out"
             }
             RefusalKind::TooFewInSync | RefusalKind::NoSlave => {
                 "start the missing slaves; `mqadmin broker replicas` shows them"
@@ -295,7 +299,8 @@ fn advice(error: &Error) -> Option<&'static str> {
         },
         Error::Refused { code, .. } => match *code {
             response::REQUEST_CODE_NOT_SUPPORTED => {
-                "the server does not know this request: it is of another kind or an older version. -n takes the port of a name server, usually 9876, and -b that of a broker, usually 10911"
+                "the server does not know this request: it is of another kind or an older version. -n takes the port \
+                 of a name server, usually 9876, and -b that of a broker, usually 10911"
             }
             response::CONSUMER_NOT_ONLINE => {
                 "`mqadmin group describe GROUP` shows the members that are connected"
@@ -318,15 +323,19 @@ fn advice(error: &Error) -> Option<&'static str> {
 fn advice_for_cause(cause: Cause) -> Option<&'static str> {
     Some(match cause {
         Cause::ConnectionClosed => {
-            "the server closed the connection. If it enforces TLS, add --tls, or --tls-ca FILE to check its certificate; if it asks for a certificate, --tls-config FILE. Otherwise check the port: a name server usually has 9876"
+            "the server closed the connection. If it enforces TLS, add --tls, or --tls-ca FILE to check its \
+             certificate; if it asks for a certificate, --tls-config FILE. Otherwise check the port: a name server \
+             usually has 9876"
         }
         Cause::Certificate => {
-            "check the dates and the authority of the certificates: the server's, and those that --tls-ca or --tls-config names"
+            "check the dates and the authority of the certificates: the server's, and those that --tls-ca or \
+             --tls-config names"
         }
         // In plain mode, the error text already contains the remedy.
         Cause::AccessControlOff if dialect::is_plain_mode() => return None,
         Cause::AccessControlOff => {
-            "for users, run `minimq node` with --key (docs/operate/deploy.md); with separate roles, see docs/operate/secure.md. The accounts of plain_acl.yml need aclEnable=true"
+            "for users, run `minimq node` with --key (docs/operate/deploy.md); with separate roles, see \
+             docs/operate/secure.md. The accounts of plain_acl.yml need aclEnable=true"
         }
         Cause::Fenced => return None,
         Cause::FixedKey => "such keys are changed in the file only, with a restart",

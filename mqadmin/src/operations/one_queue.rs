@@ -45,7 +45,8 @@ impl<'p> Position<'p> {
     ) -> Result<Self, Failure> {
         let unknown = || {
             Failure::NotFound(format!(
-                "group {group} reads no queue {queue_id} of topic {topic} at {broker}: `mqadmin group describe {group}` shows its queues"
+                "group {group} reads no queue {queue_id} of topic {topic} at {broker}: `mqadmin group describe \
+                 {group}` shows its queues"
             ))
         };
         let mut brokers = cx.admin.brokers_of(topic).await?.into_iter();
@@ -56,7 +57,8 @@ impl<'p> Position<'p> {
             Err(error) if error.code() == Some(response::CONSUMER_NOT_ONLINE) => Vec::new(),
             Ok(online) if online.message_model == Some(MessageModel::Broadcasting) => {
                 return Err(Failure::Refused(format!(
-                    "group {group} broadcasts, so the broker keeps no offsets for it: `mqadmin group seek` moves all its members"
+                    "group {group} broadcasts, so the broker keeps no offsets for it: `mqadmin group seek` moves all \
+                     its members"
                 )));
             }
             other => other?.connection_set,

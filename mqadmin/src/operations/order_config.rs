@@ -80,7 +80,8 @@ pub(crate) async fn check_queues(
             _ => continue,
         };
         let problem = format!(
-            "topic {topic} has {actual} at {set}, so sends to {set}:{configured} would fail: `mqadmin topic describe {topic}` shows its queues"
+            "topic {topic} has {actual} at {set}, so sends to {set}:{configured} would fail: `mqadmin topic describe \
+             {topic}` shows its queues"
         );
         if is_in_catalog {
             return Err(Failure::Refused(problem));

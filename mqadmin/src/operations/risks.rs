@@ -36,26 +36,32 @@ pub(crate) enum Risk {
     #[error("only {after} of {before} queues would still be read")]
     FewerQueues { before: i32, after: i32 },
     #[error(
-        "the queues that go still have messages ({summary}). `mqadmin topic resize` keeps them readable until those are gone"
+        "the queues that go still have messages ({summary}). `mqadmin topic resize` keeps them readable until those \
+         are gone"
     )]
     HiddenMessages { summary: String },
     #[error("messages would no longer be kept for {}", text::hours(*old_hours))]
     ShorterRetention { old_hours: i64 },
     #[error(
-        "reserve.time={hours} does not keep messages for ever, but only for fileReservedTime: give a long time such as 36500d"
+        "reserve.time={hours} does not keep messages for ever, but only for fileReservedTime: give a long time such as \
+         36500d"
     )]
     NoUnlimitedRetention { hours: i64 },
     #[error("{set} is down or does not tell, and may keep messages for longer now")]
     UnknownRetention { set: String },
-    #[error("this changes the writable queues of an ordered topic, so a new message can pass an earlier one with the same key. To keep the order, {}",
-        if *has_catalog { "use `mqadmin topic resize`" } else { "pause its producers until its groups have no lag. With a catalog, `topic resize` and `broker drain` do that" })]
+    #[error("this changes the writable queues of an ordered topic, so a new message can pass an earlier one with the \
+             same key. To keep the order, {}",
+        if *has_catalog { "use `mqadmin topic resize`" } else { "pause its producers until its groups have no lag. \
+            With a catalog, `topic resize` and `broker drain` do that" })]
     MovedKeys { has_catalog: bool },
     #[error(
-        "this removes its order configuration, so producers move keys to other queues whenever a set has no master. To keep it, leave `order` on"
+        "this removes its order configuration, so producers move keys to other queues whenever a set has no master. To \
+         keep it, leave `order` on"
     )]
     NoOrderConfig,
     #[error(
-        "its order configuration still names {set}, so sends with the keys of those queues fail. To move the keys, use `mqadmin topic resize --sets`"
+        "its order configuration still names {set}, so sends with the keys of those queues fail. To move the keys, use \
+         `mqadmin topic resize --sets`"
     )]
     ClosedOrderedSet { set: String },
     #[error("its sends stay paused until `mqadmin topic resize` or `broker drain` has finished")]

@@ -333,8 +333,9 @@ impl TopicUpdate<'_> {
         for queue in dropped {
             if cx.admin.min_offset(queue).await? < cx.admin.max_offset(queue).await? {
                 return Err(Failure::Refused(format!(
-                    "queue {} of {name} at {} holds messages that no group has read: lower writeQueueNums first, and readQueueNums when \
-                     they are consumed, with `mqadmin topic alter --set`. `mqadmin topic purge` gives them up",
+                    "queue {} of {name} at {} holds messages that no group has read: lower writeQueueNums first, and \
+                     readQueueNums when they are consumed, with `mqadmin topic alter --set`. `mqadmin topic purge` \
+                     gives them up",
                     queue.queue_id, queue.broker_name
                 )));
             }
@@ -571,8 +572,9 @@ fn refuse_unlimited_retention<'t>(
     };
     if known.any(|known| reserve_hours(known) > Some(0)) {
         return Err(Failure::Usage(format!(
-            "reserve.time={hours} does not keep messages for ever, but only for fileReservedTime: give a long time such as 36500d, or \
-             remove the topic's own time with -a -reserve.time (in `topic alter`: --unset reserve.time)"
+            "reserve.time={hours} does not keep messages for ever, but only for fileReservedTime: give a long time \
+             such as 36500d, or remove the topic's own time with -a -reserve.time (in `topic alter`: --unset \
+             reserve.time)"
         )));
     }
     Ok(())

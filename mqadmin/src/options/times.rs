@@ -57,7 +57,8 @@ pub(crate) fn moment(text: &str) -> Result<i64, String> {
 fn parse_with_hint(text: &str, keywords: &str) -> Result<i64, String> {
     let now = Timestamp::now().to_zoned(zone());
     parse_time(text, &now).ok_or_else(|| {
-        format!("\"{text}\" is not a time: use {keywords}, yesterday, \"2026-12-23 13:00\", -2h, or milliseconds since 1970")
+        format!("\"{text}\" is not a time: use {keywords}, yesterday, \"2026-12-23 13:00\", -2h, or milliseconds since \
+                 1970")
     })
 }
 
@@ -65,7 +66,8 @@ fn parse_with_hint(text: &str, keywords: &str) -> Result<i64, String> {
 fn due(text: &str) -> Result<i64, String> {
     let now = Timestamp::now().to_zoned(zone());
     parse_due(text, &now).ok_or_else(|| {
-        format!("\"{text}\" is not a time: use +2h, 13:00, tomorrow, \"tomorrow 08:00\", \"2027-01-31 08:00\", or milliseconds since 1970")
+        format!("\"{text}\" is not a time: use +2h, 13:00, tomorrow, \"tomorrow 08:00\", \"2027-01-31 08:00\", or \
+                 milliseconds since 1970")
     })
 }
 

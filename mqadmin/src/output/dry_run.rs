@@ -34,7 +34,11 @@ pub(crate) fn dry_run_report(report: Report, admin: &Admin, resized_topics: &[St
     Report::default()
         .with_failures(report.failures().to_vec())
         .with_warnings(report.warnings().to_vec())
-        .lines(resized_topics.iter().map(|topic| format!("The command would first resize topic {topic}, and pause its sends for at least 35 s.")))
+        .lines(resized_topics.iter().map(|topic| {
+            format!(
+                "The command would first resize topic {topic}, and pause its sends for at least 35 s."
+            )
+        }))
         .line("Nothing was changed. These requests would be sent:")
         .columns(
             &planned,

@@ -163,7 +163,8 @@ impl Report {
         self
     }
 
-    /// Adds what the user should know although the command was done. It goes to standard error, and leaves the exit status as it is.
+    /// Adds what the user should know although the command was done. It goes to standard error, and leaves the exit
+    /// status as it is.
     pub(crate) fn with_warnings(mut self, warnings: impl IntoIterator<Item = String>) -> Self {
         self.warnings.extend(warnings);
         self

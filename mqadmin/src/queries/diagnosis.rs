@@ -312,7 +312,9 @@ fn failing_filters(server: &FilterServerState) -> impl Iterator<Item = Finding> 
             "filter failing",
             format!("{}@{} at {} is {}", filter.topic, filter.consumer_group, server.addr, filter.state),
             filter.last_error.clone().unwrap_or_default(),
-            "`filter test` runs a module, or with --where an expression, over the same messages; a deployed filter gets past them if you repeat its `filter attach` with --on-error, or with `group skip`, and `filterAttachments -g` shows its last failures",
+            "`filter test` runs a module, or with --where an expression, over the same messages; a deployed filter \
+             gets past them if you repeat its `filter attach` with --on-error, or with `group skip`, and \
+             `filterAttachments -g` shows its last failures",
         )
     })
 }
@@ -344,7 +346,8 @@ async fn check_records_and_subscriptions(
                     address.addr
                 ),
                 "this broker does not deliver their messages",
-                "`mqadmin damagedRecords` shows them. Unless the broker still waits for a copy, look for the messages at another member or in a backup",
+                "`mqadmin damagedRecords` shows them. Unless the broker still waits for a copy, look for the messages \
+                 at another member or in a backup",
             ));
         }
         for (group, members) in mixed.map(|mixed| mixed.groups).unwrap_or_default() {
@@ -356,7 +359,8 @@ async fn check_records_and_subscriptions(
                 Severity::Error,
                 "mixed subscriptions",
                 format!("group {group} at {}: {}", address.addr, ids.join(", ")),
-                "the broker filters by one subscription for all members, so messages of the others are lost to the group",
+                "the broker filters by one subscription for all members, so messages of the others are lost to the \
+                 group",
                 "give all members the same topics and expressions, or different groups",
             )
             .with_group(&group));

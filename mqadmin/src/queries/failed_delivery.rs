@@ -1,10 +1,10 @@
 //! Finds out whether a consumer group has failed to consume a message. The group's offset does not tell, because it
 //! advances past a failed message too.
 //!
-//! But each failure leaves a copy of the message, with the same id. The copy waits in the
-//! delay or timer topic, and then moves to the group's retry topic. After the last attempt, it goes to the group's
-//! dead-letter topic instead. This file searches those four topics by the id, and the newest copy decides the outcome. The
-//! retry counts cannot, because a replayed dead letter starts again at 0.
+//! But each failure leaves a copy of the message, with the same id. The copy waits in the delay or timer topic, and
+//! then moves to the group's retry topic. After the last attempt, it goes to the group's dead-letter topic instead.
+//! This file searches those four topics by the id, and the newest copy decides the outcome. The retry counts cannot,
+//! because a replayed dead letter starts again at 0.
 
 use minimq_client::Delivery;
 use minimq_client::admin::{MessageTrack, TrackState};

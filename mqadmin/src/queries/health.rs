@@ -12,7 +12,8 @@ use crate::connection::context::Context;
 use crate::failure::cause::is_denied;
 use crate::output::report::Colour;
 
-pub(crate) const NEEDS_ACCOUNT: &str = "it answers, but its state needs an admin account: give one with --access-key and MINIMQ_SECRET_KEY";
+pub(crate) const NEEDS_ACCOUNT: &str = "it answers, but its state needs an admin account: give one with --access-key \
+    and MINIMQ_SECRET_KEY";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Health {

@@ -59,8 +59,8 @@ impl GroupLag {
         }
     }
 
-    /// The time for which the group is known to have been neither connected, consuming nor moved. `None` for a group with
-    /// members, and if the masters are too old to tell.
+    /// The time for which the group is known to have been neither connected, consuming nor moved. `None` for a group
+    /// with members, and if the masters are too old to tell.
     pub(crate) fn idle_time(&self) -> Option<Duration> {
         self.unseen_for.filter(|_| self.members.is_empty())
     }
@@ -128,7 +128,8 @@ pub(crate) async fn read(
     Ok((named.collect(), failures))
 }
 
-/// The groups that have been idle for at least `time`, the longest first. Paused groups wait on purpose, and are left out.
+/// The groups that have been idle for at least `time`, the longest first. Paused groups wait on purpose, and are left
+/// out.
 pub(crate) async fn idle_groups(
     cx: &Context,
     masters: &[String],

@@ -137,7 +137,8 @@ async fn ask_each_set(
             Some(None) => {
                 found.is_unsupported = true;
                 found.unsearched.push(format!(
-                    "{set} can search only the queues of one topic: use `mqadmin topic search TOPIC --key KEY`, or upgrade it"
+                    "{set} can search only the queues of one topic: use `mqadmin topic search TOPIC --key KEY`, or \
+                     upgrade it"
                 ));
             }
             None => {}

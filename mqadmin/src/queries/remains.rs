@@ -20,8 +20,10 @@ pub(crate) fn summary(items: &[RemainingMessages]) -> String {
         // A count is unknown if the messages are out of the broker's reach: in a previous data folder ("store") of the
         // set, or in the archive.
         let count = match item.is_count_unknown {
-            true if item.kind == RemainsKind::Lag => "an unknown number (the set has come back with an empty store, and its earlier one may have messages)".to_owned(),
-            true => "an unknown number (the archive does not answer, or another store wrote it: see `mqbroker --restore-archive`)".to_owned(),
+            true if item.kind == RemainsKind::Lag => "an unknown number (the set has come back with an empty store, \
+                and its earlier one may have messages)".to_owned(),
+            true => "an unknown number (the archive does not answer, or another store wrote it: see `mqbroker \
+                     --restore-archive`)".to_owned(),
             false => item.count.to_string(),
         };
         format!(

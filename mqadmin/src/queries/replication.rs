@@ -12,7 +12,8 @@ use super::answers::is_unsupported_request;
 use crate::connection::context::{Context, brokers_in};
 use crate::failure::Failure;
 
-const NO_ELECTIONS: &str = "this cluster has no elections. `minimq node` has them, and so has `mqnamesrv` with enableControllerInNamesrv=true";
+const NO_ELECTIONS: &str = "this cluster has no elections. `minimq node` has them, and so has `mqnamesrv` with \
+    enableControllerInNamesrv=true";
 
 /// The address of the leading name server. `controllers` overrides the list of name servers to ask.
 pub(crate) async fn leader(cx: &Context, controllers: Option<&str>) -> Result<String, Failure> {
@@ -27,10 +28,12 @@ pub(crate) async fn leader(cx: &Context, controllers: Option<&str>) -> Result<St
             // The leader's address is valid inside the cluster's network. From this machine, it may reach a different
             // cluster. Reject it if the user has not given it and the server there knows entirely different brokers.
             Ok(Some(leader)) if !servers.contains(&leader) && have_disjoint_brokers(cx, server, &leader).await => reasons.push(format!(
-                "{server} names the leader {leader}, but from here that address leads to another cluster: give -n the address of the gateway (port 8081)"
+                "{server} names the leader {leader}, but from here that address leads to another cluster: give -n the \
+                 address of the gateway (port 8081)"
             )),
             Ok(Some(leader)) => return Ok(leader),
-            Ok(None) => reasons.push(format!("{server} knows no leader: more than half of the nodes or name servers must run")),
+            Ok(None) => reasons.push(format!("{server} knows no leader: more than half of the nodes or name servers \
+                must run")),
             Err(error) if is_unsupported_request(&error) => reasons.push(NO_ELECTIONS.to_owned()),
             Err(error) => reasons.push(Failure::describe_error_at(server, &error)),
         }

@@ -123,7 +123,8 @@ impl Search<'_> {
         let is_known = |name: &str| self.queues.iter().any(|queue| queue.broker_name == name);
         if let Some(broker) = cursor.keys().find(|name| !is_known(name)) {
             return Err(Failure::NotFound(format!(
-                "the search cannot resume, because broker {broker} has no queue of the topic now: wait until it is back, or search anew"
+                "the search cannot resume, because broker {broker} has no queue of the topic now: wait until it is \
+                 back, or search anew"
             )));
         }
         // Without a cursor, each queue is searched from its end. A queue that a cursor omits is finished, which 0

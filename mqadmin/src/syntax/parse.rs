@@ -16,8 +16,8 @@ use crate::options::values::{FreeText, OrEmpty, WrongValue};
 
 pub(crate) fn parse(mut command: Command, words: &[String]) -> Result<ArgMatches, Failure> {
     // Parse twice. If the user omits a value, the next option may be taken as that value, and a typed parser would
-    // report it as malformed. So the first pass reads values as strings, which lets `check_value_present` report the omission.
-    // The second pass uses the real types.
+    // report it as malformed. So the first pass reads values as strings, which lets `check_value_present` report the
+    // omission. The second pass uses the real types.
     let untyped = command.clone().mut_args(|arg| {
         if is_command_specific(&arg) && takes_value(&arg) {
             arg.value_parser(ValueParser::string())

@@ -90,7 +90,8 @@ impl Followers {
         for Progress { set, applied, .. } in self.reports(cluster).map(|report| &report.progress) {
             if applied.id == version.id && applied.revision > version.revision {
                 let remark = format!(
-                    "the name servers have revision {} of the catalog, but {set} has {}; rebuild it with `mqadmin cluster init`",
+                    "the name servers have revision {} of the catalog, but {set} has {}; rebuild it with `mqadmin \
+                     cluster init`",
                     version.revision, applied.revision
                 );
                 return Err(Refusal::new(Reason::Lost, remark));

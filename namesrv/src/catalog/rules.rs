@@ -252,7 +252,8 @@ fn check_command_size(bytes: usize) -> Result<(), Refusal> {
 fn check_room(bytes: usize, limit: usize) -> Result<(), Refusal> {
     if bytes > limit {
         let remark = format!(
-            "the catalog is full: all catalogs together may have {limit} bytes, and would have {bytes}; delete topics, groups or users that are not needed"
+            "the catalog is full: all catalogs together may have {limit} bytes, and would have {bytes}; delete topics, \
+             groups or users that are not needed"
         );
         return Err(Refusal::new(Reason::Full, remark));
     }

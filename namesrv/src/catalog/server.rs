@@ -131,7 +131,8 @@ impl CatalogServer {
     ) -> Result<(), Refusal> {
         let is_needed = header.needs_access_control || log.catalogs().borrow().needs_access_control;
         if is_needed && !self.checks_access {
-            let remark = "the brokers check access, but the leading name server does not, and a catalog holds passwords; set aclEnable=true at all name servers";
+            let remark = "the brokers check access, but the leading name server does not, and a catalog holds \
+                          passwords; set aclEnable=true at all name servers";
             return Err(Refusal::new(Reason::Unprotected, remark));
         }
         Ok(())

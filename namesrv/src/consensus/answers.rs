@@ -199,8 +199,9 @@ impl Consensus {
             let name_server_count = request.ext.get(NAME_SERVER_COUNT_FIELD);
             if self.is_minority_of(name_server_count.map_or(Ok(0), str::parse)?) {
                 return refuse(
-                    "other name servers have elected the masters of this broker, and the Raft group of this one has no majority of \
-                     the name servers. Give it the whole list of peers, or correct the broker's namesrvAddr",
+                    "other name servers have elected the masters of this broker, and the Raft group of this one has no \
+                     majority of the name servers. Give it the whole list of peers, or correct the broker's \
+                     namesrvAddr",
                 );
             }
         }
@@ -296,7 +297,8 @@ impl Consensus {
         let id = self.id;
         if ServerId::parse(header.to) != Some(id) {
             return refuse(format!(
-                "this name server is {id}, and {} for the one that asks; correct controllerDLegerPeers or controllerDLegerSelfId",
+                "this name server is {id}, and {} for the one that asks; correct controllerDLegerPeers or \
+                 controllerDLegerSelfId",
                 header.to
             ));
         }

@@ -157,8 +157,8 @@ impl Consensus {
             }
             tokio::time::sleep(CONFIRM_BACKOFF).await;
         }
-        // After a power cut, a leader without peers resumes its term but may have lost its commit index. A read could then miss
-        // committed commands, so wait until the whole log is applied.
+        // After a power cut, a leader without peers resumes its term but may have lost its commit index. A read could
+        // then miss committed commands, so wait until the whole log is applied.
         let last = self.log.read(Content::last).index();
         let applied = raft
             .wait(None)
@@ -205,7 +205,8 @@ impl CommandLog for Consensus {
         ids.remove(&self.id);
         for id in ids {
             let hello = self.network.hello(id).await.map_err(|error| {
-                let remark = format!("all name servers must run when a catalog is created, but {id} does not answer: {error}");
+                let remark = format!("all name servers must run when a catalog is created, but {id} does not answer: \
+                    {error}");
                 Refusal::new(Reason::MemberNotReady, remark)
             })?;
             hello.ensure_supports_catalogs(id, needs_access_control)?;

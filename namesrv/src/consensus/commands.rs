@@ -60,7 +60,8 @@ impl Brokers {
                 } => {
                     if may_lose_messages {
                         tracing::error!(
-                            "broker {name} with brokerId={master} becomes master though it may lack acknowledged messages"
+                            "broker {name} with brokerId={master} becomes master though it may lack acknowledged \
+                             messages"
                         );
                     } else if in_sync.len() < brokers[&master].health.min_in_sync() {
                         // The new master acknowledges nothing until another member joins it. So the absent ones still
@@ -168,7 +169,8 @@ pub(super) enum NotElected {
     #[error("the broker with brokerId={0} is master already")]
     IsMaster(i64),
     #[error(
-        "the broker with brokerId={0} does not report to the name servers, or has brokerRole=SLAVE or a damaged journal, or lacks the users of its set"
+        "the broker with brokerId={0} does not report to the name servers, or has brokerRole=SLAVE or a damaged \
+         journal, or lacks the users of its set"
     )]
     Unavailable(i64),
     #[error(
@@ -176,7 +178,8 @@ pub(super) enum NotElected {
     )]
     LacksMessages(i64),
     #[error(
-        "no other broker has all acknowledged messages. `mqadmin broker elect HOST:PORT --force` elects one nevertheless, and loses those that it lacks"
+        "no other broker has all acknowledged messages. `mqadmin broker elect HOST:PORT --force` elects one \
+         nevertheless, and loses those that it lacks"
     )]
     NoCandidate,
 }

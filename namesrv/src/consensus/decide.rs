@@ -83,12 +83,13 @@ pub(super) enum NoMasterReason {
     #[error("the first master of a broker set is the broker with brokerId=0, which is not there")]
     BrokerZeroMissing,
     #[error(
-        "the broker with brokerId={0} has more messages than the one with brokerId=0; elect one with `mqadmin broker elect`"
+        "the broker with brokerId={0} has more messages than the one with brokerId=0; elect one with `mqadmin broker \
+         elect`"
     )]
     LongerLog(i64),
     #[error(
-        "no broker is there that has all acknowledged messages and may become master. Start one of the last in-sync set, or elect \
-         another with `mqadmin broker elect`, and lose what only those have"
+        "no broker is there that has all acknowledged messages and may become master. Start one of the last in-sync \
+         set, or elect another with `mqadmin broker elect`, and lose what only those have"
     )]
     NoInSyncCandidate,
 }

@@ -48,7 +48,8 @@ impl DiskSpace {
             return Err(error);
         }
         let problem = format!(
-            "the disk is full, so the name server cannot write its Raft log in {}: {error}. Free some space, and it votes again by itself",
+            "the disk is full, so the name server cannot write its Raft log in {}: {error}. Free some space, and it \
+             votes again by itself",
             self.folder.display()
         );
         if self.problem.lock().replace(problem.clone()).is_none() {

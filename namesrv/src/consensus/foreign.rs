@@ -62,9 +62,10 @@ impl Consensus {
         loop {
             if let Some(peer) = self.find_superseding_peer().await {
                 return Ending::Failed(format!(
-                    "name server {} stops, because its Raft log is of another group than that of {peer}. It was once started alone \
-                     or with other peers, or has the folder of another cluster. Move its controllerStorePath away, or on a node the \
-                     whole data folder, and start it again: it then joins the others",
+                    "name server {} stops, because its Raft log is of another group than that of {peer}. It was once \
+                     started alone or with other peers, or has the folder of another cluster. Move its \
+                     controllerStorePath away, or on a node the whole data folder, and start it again: it then joins \
+                     the others",
                     self.id
                 ));
             }

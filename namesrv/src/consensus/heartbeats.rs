@@ -72,8 +72,8 @@ enum DuplicateStore {
 pub enum Refused {
     /// Another live broker of the set has this `brokerId`.
     #[error(
-        "the broker at {addr} is {set} with brokerId={id} too; give each broker of a set its own brokerId. If that is this \
-         broker's address, both advertise it: check brokerIP1"
+        "the broker at {addr} is {set} with brokerId={id} too; give each broker of a set its own brokerId. If that is \
+         this broker's address, both advertise it: check brokerIP1"
     )]
     Twice {
         /// Name of the set.

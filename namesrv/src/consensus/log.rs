@@ -174,7 +174,9 @@ pub enum LogError {
     },
     /// Something that was synced cannot be read.
     #[error(
-        "{} is damaged at byte {at}, and this name server has no peer to copy it from. Check the disk. Move the file away to start without its content, and then rebuild a catalog from the brokers' copies with `mqadmin cluster init`",
+        "{} is damaged at byte {at}, and this name server has no peer to copy it from. Check the disk. Move the file \
+         away to start without its content, and then rebuild a catalog from the brokers' copies with `mqadmin cluster \
+         init`",
         path.join(FILE_NAME).display()
     )]
     Damaged {
@@ -256,8 +258,8 @@ impl Log {
                 };
                 folder.rename(FILE_NAME, DAMAGED_NAME).map_err(io_error)?;
                 tracing::error!(
-                    "the Raft log is damaged at byte {at}, and is kept as {}. This name server copies the log from the others as a new \
-                     member. Check the disk",
+                    "the Raft log is damaged at byte {at}, and is kept as {}. This name server copies the log from the \
+                     others as a new member. Check the disk",
                     path.join(DAMAGED_NAME).display()
                 );
                 let mut content = Content::default();

@@ -183,13 +183,15 @@ impl Consensus {
         match self.network.hello(id).await {
             Ok(hello) if hello.run == self.run_id => Ok(()),
             Ok(_) => Err(format!(
-                "another name server answers at {addr}, which controllerDLegerPeers gives for {id}, this one; correct the address, or controllerDLegerSelfId of one of them"
+                "another name server answers at {addr}, which controllerDLegerPeers gives for {id}, this one; correct \
+                 the address, or controllerDLegerSelfId of one of them"
             )),
             Err(super::network::PeerCallError::Refused(reason)) => Err(format!("{addr}: {reason}")),
             // Some machines cannot reach themselves by the address that others use.
             Err(error) => {
                 tracing::warn!(
-                    "this name server does not reach itself at {addr}, which controllerDLegerPeers gives for {id}: {error}"
+                    "this name server does not reach itself at {addr}, which controllerDLegerPeers gives for {id}: \
+                     {error}"
                 );
                 Ok(())
             }
@@ -228,8 +230,9 @@ impl Consensus {
             // not silently start an empty one.
             if let Some((id, _)) = hellos.iter().find(|(id, hello)| hello.member(**id) != id.0) {
                 return Err(format!(
-                    "{id} has given up a damaged or outdated Raft log, and no other name server has a copy. To begin without it, stop all, \
-                     remove the Raft log of each (controllerStorePath), and start them again. Then rebuild a catalog with `mqadmin cluster init`"
+                    "{id} has given up a damaged or outdated Raft log, and no other name server has a copy. To begin \
+                     without it, stop all, remove the Raft log of each (controllerStorePath), and start them again. \
+                     Then rebuild a catalog with `mqadmin cluster init`"
                 ));
             }
             if self.peers.ids().next() == Some(self.id) {
@@ -257,9 +260,9 @@ impl Consensus {
             return Ok(());
         }
         Err(format!(
-            "{} has lost its store, and joins when the others have a leader. If half of them or more have lost theirs, stop all, \
-             remove the Raft log of each (controllerStorePath), and start them again. For nodes, see \"If two disks are lost\" in \
-             docs/reference/nodes.md",
+            "{} has lost its store, and joins when the others have a leader. If half of them or more have lost theirs, \
+             stop all, remove the Raft log of each (controllerStorePath), and start them again. For nodes, see \"If \
+             two disks are lost\" in docs/reference/nodes.md",
             self.id
         ))
     }
@@ -348,7 +351,8 @@ impl Consensus {
             let members_known_to_peer = hellos.get(&slot).and_then(|hello| hello.members.as_ref());
             if members_known_to_peer.is_some_and(|all| !all.is_empty()) {
                 return Err(format!(
-                    "{slot} took part with another store, or in another group; start it with an empty controllerStorePath"
+                    "{slot} took part with another store, or in another group; start it with an empty \
+                     controllerStorePath"
                 ));
             }
             // A server that has lost its log must not reuse its original Raft id, or it could vote twice in a term.
@@ -470,8 +474,8 @@ fn members_in(hellos: &BTreeMap<ServerId, Hello>) -> BTreeMap<u64, ServerIdentit
 fn check_peers_support_incarnations(hellos: &BTreeMap<ServerId, Hello>) -> Result<(), String> {
     match hellos.iter().find(|(_, hello)| hello.member.is_none()) {
         Some((id, _)) => Err(format!(
-            "a name server has lost its store, and {id} is too old to take it back. Upgrade {id}, or give the lost one an id that none had: \
-             in its controllerDLegerSelfId, and in controllerDLegerPeers of all"
+            "a name server has lost its store, and {id} is too old to take it back. Upgrade {id}, or give the lost one \
+             an id that none had: in its controllerDLegerSelfId, and in controllerDLegerPeers of all"
         )),
         None => Ok(()),
     }

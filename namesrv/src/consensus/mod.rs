@@ -113,7 +113,8 @@ pub enum Ending {
 impl Ending {
     fn storage_failure(reason: impl std::fmt::Display) -> Self {
         Self::Failed(format!(
-            "this name server cannot take part in elections until it is started again; check its controllerStorePath: {reason}"
+            "this name server cannot take part in elections until it is started again; check its controllerStorePath: \
+             {reason}"
         ))
     }
 }
@@ -183,9 +184,10 @@ impl Consensus {
         };
         let log = Arc::new(Log::open(folder, path.clone(), id.0, if_damaged)?);
         if !checks_access && log.read(log::Content::needs_access_control) {
-            let remark = "its catalog may hold passwords, but access control is off: set aclEnable=true, or give minimq its \
-                          earlier settings. To do without access control, switch it off at the brokers, remove this folder \
-                          at every name server, and rebuild the catalog with `mqadmin cluster init`";
+            let remark = "its catalog may hold passwords, but access control is off: set aclEnable=true, or give \
+                          minimq its earlier settings. To do without access control, switch it off at the brokers, \
+                          remove this folder at every name server, and rebuild the catalog with `mqadmin cluster \
+                          init`";
             let source = std::io::Error::new(std::io::ErrorKind::PermissionDenied, remark);
             return Err(LogError::Io { path, source });
         }

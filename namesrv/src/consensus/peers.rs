@@ -66,7 +66,8 @@ impl Peers {
             });
             let Some((id, addr)) = peer else {
                 return Err(format!(
-                    "id-host:port of each name server, as in n0-10.0.0.1:9876;n1-10.0.0.2:9876;n2-10.0.0.3:9876, not `{part}`"
+                    "id-host:port of each name server, as in n0-10.0.0.1:9876;n1-10.0.0.2:9876;n2-10.0.0.3:9876, not \
+                     `{part}`"
                 ));
             };
             if let Some((other, _)) = peers.iter().find(|(_, known)| **known == addr) {

@@ -72,8 +72,8 @@ const BROKER_CODES: [i32; 4] = [
     request::REPORT_MEMBER,
 ];
 
-const GATEWAY_REFUSAL_REMARK: &str = "this name server has no access control, and its brokers may have, so the request does not pass the \
-                                  proxy's port: set aclEnable at the name servers, or use their inner addresses";
+const GATEWAY_REFUSAL_REMARK: &str = "this name server has no access control, and its brokers may have, so the request \
+    does not pass the proxy's port: set aclEnable at the name servers, or use their inner addresses";
 
 pub(crate) fn settings(config: &NamesrvConfig) -> AclSettings {
     let grants = config
@@ -221,7 +221,8 @@ impl State {
             Err(error) => error.to_string(),
         };
         let remark = format!(
-            "the catalog needs a Super user, or an account with `admin: true` in the aclFile of the name servers: {cause}"
+            "the catalog needs a Super user, or an account with `admin: true` in the aclFile of the name servers: \
+             {cause}"
         );
         Err(map::Refusal::new(Reason::Denied, remark))
     }

@@ -22,8 +22,8 @@ impl State {
         // `node_problems` is set only inside `minimq node`.
         if self.node_problems.is_some() {
             return Err(Refusal::error(
-                "a node refuses updateNamesrvConfig, because it derives its name server's keys at each start. For other values, run \
-                 mqnamesrv and mqbroker as separate programs",
+                "a node refuses updateNamesrvConfig, because it derives its name server's keys at each start. For \
+                 other values, run mqnamesrv and mqbroker as separate programs",
             ));
         }
         let peer = connection.peer();

@@ -8,8 +8,8 @@ use super::header;
 /// servers would take that for the complete list of the broker's topics.
 pub const TAKES_PARTS: &str = "takesParts";
 
-/// An ext field of mini-MQ in registrations (103) of masters that the name servers elected: the epoch of the election. A name
-/// server that knows a later one refuses the registration.
+/// An ext field of mini-MQ in registrations (103) of masters that the name servers elected: the epoch of the election.
+/// A name server that knows a later one refuses the registration.
 pub const MASTER_EPOCH: &str = "masterEpoch";
 
 /// An ext field of mini-MQ in the answer to a master's registration (103): the address of the previous master with this

@@ -118,7 +118,8 @@ pub struct ReceiptHandle<'a> {
 }
 
 impl<'a> ReceiptHandle<'a> {
-    /// Reads `startOffset popTime invisibleTime reviveQid retry brokerName queueId offset`. A proxy may have appended more.
+    /// Reads `startOffset popTime invisibleTime reviveQid retry brokerName queueId offset`. A proxy may have appended
+    /// more.
     pub fn parse(text: &'a str) -> Option<Self> {
         let mut fields = text.split(' ').skip(1);
         Some(Self {

@@ -1,4 +1,5 @@
-//! The attributes that topics, groups and accounts may have, and how a request changes them. Brokers and tools share these rules.
+//! The attributes that topics, groups and accounts may have, and how a request changes them. Brokers and tools share
+//! these rules.
 
 use std::ops::RangeInclusive;
 

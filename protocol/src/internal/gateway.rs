@@ -11,7 +11,8 @@ use std::net::IpAddr;
 use crate::Command;
 use crate::body::body;
 
-/// In a request to a name server: the client understands [`GATEWAY_FIELD`], so a gateway leaves the inner addresses in the answer.
+/// In a request to a name server: the client understands [`GATEWAY_FIELD`], so a gateway leaves the inner addresses in
+/// the answer.
 pub const KNOWS_GATEWAYS_FIELD: &str = "knowsGateways";
 
 /// Added by a gateway to a name server's answer, so that the client knows that it has to reach every server through
@@ -30,7 +31,8 @@ pub const CERTIFIED_FIELD: &str = "certified";
 /// In a request that a slave forwards: the IP address of its client.
 pub const CLIENT_ADDRESS_FIELD: &str = "clientAddress";
 
-/// Beside the client's address in a forwarded request: the IP address of the gateway through which that client has come.
+/// Beside the client's address in a forwarded request: the IP address of the gateway through which that client has
+/// come.
 pub const CLIENT_GATEWAY_FIELD: &str = "clientGateway";
 
 /// In a broker's registration, and in its answer to a filter server's registration: the broker admits any client.
@@ -42,8 +44,8 @@ pub const OPEN_ACCESS_FIELD: &str = "admitsAnybody";
 /// The configuration key for the address that a broker set advertises, and the registration field that carries it.
 pub const ACCESS_ADDRESS: &str = "remotingAccessAddr";
 
-/// Why the gateways of the set `other` would give classic clients no route that includes `set`, if so. The addresses are
-/// the advertised ones. If `other` has none, it has no such clients.
+/// Why the gateways of the set `other` would give classic clients no route that includes `set`, if so. The addresses
+/// are the advertised ones. If `other` has none, it has no such clients.
 pub fn address_conflict(
     set: &str,
     address: Option<&str>,
@@ -57,8 +59,9 @@ pub fn address_conflict(
         Some(_) => return None,
     };
     Some(format!(
-        "RocketMQ's classic clients reach {other} at {other_address}, but {set} has {fault}, so they lose the route of each \
-         topic that gets queues there. Give {set} an address of its own, with --advertise or the key {ACCESS_ADDRESS}"
+        "RocketMQ's classic clients reach {other} at {other_address}, but {set} has {fault}, so they lose the route of \
+         each topic that gets queues there. Give {set} an address of its own, with --advertise or the key \
+         {ACCESS_ADDRESS}"
     ))
 }
 

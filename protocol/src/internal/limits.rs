@@ -31,7 +31,8 @@ pub enum SettingError {
     #[error("topic {0} cannot have dedup.window: retries and dead letters are never repeats")]
     DedupOnRetryTopic(String),
     #[error(
-        "topic {topic} cannot have the attribute {key}, because retries and dead letters are never limited: give its group a consume.rate"
+        "topic {topic} cannot have the attribute {key}, because retries and dead letters are never limited: give its \
+         group a consume.rate"
     )]
     QuotaOnRetryTopic { topic: String, key: &'static str },
     #[error("the body is not a consumer group: groupName is missing")]

@@ -24,8 +24,8 @@ body! {
         min_us: i64 = "minMicros";
         /// The part of `wait_us` that comes again and again, and has not stopped, µs.
         recurring_wait_us: i64 = "recurringWaitMicros";
-        /// How long the fsync took that was running at a random moment, on average, µs. A long fsync holds up more sends
-        /// than a short one, and weighs more here. `None` from earlier releases.
+        /// How long the fsync took that was running at a random moment, on average, µs. A long fsync holds up more
+        /// sends than a short one, and weighs more here. `None` from earlier releases.
         wait_us: Option<i64> = "waitMicros";
     }
 }

@@ -68,11 +68,12 @@ pub const WITHOUT_DROPPED_FIELD: &str = "withoutDroppedTopics";
 /// In `UPDATE_CONSUMER_OFFSET`: an operator moves the group, and its consumers have to follow.
 pub const SEEK_FIELD: &str = "seek";
 
-/// In `UPDATE_CONSUMER_OFFSET`: the offset is a consumer's, which may be outdated, and not one that an operator has chosen.
+/// In `UPDATE_CONSUMER_OFFSET`: the offset is a consumer's, which may be outdated, and not one that an operator has
+/// chosen.
 pub const BY_CONSUMER_FIELD: &str = "byConsumer";
 
-/// In `QUERY_CONSUMER_OFFSET` from another broker set: the group has started there with the messages of the last so many
-/// milliseconds. If it is new here too, it gets the same start. An age does not depend on the two clocks agreeing.
+/// In `QUERY_CONSUMER_OFFSET` from another broker set: the group has started there with the messages of the last so
+/// many milliseconds. If it is new here too, it gets the same start. An age does not depend on the two clocks agreeing.
 pub const STARTED_MS_AGO_FIELD: &str = "startedMillisAgo";
 
 /// In a request for the members of a group: asks the broker to compare the members' subscriptions to this topic,

@@ -3,7 +3,8 @@
 use crate::body::body;
 
 /// What clients and operators learn of a fence.
-pub const FENCED: &str = "this site is fenced, because another one takes over: connect to that one. If none has, `mqadmin cluster fence --undo` opens this one";
+pub const FENCED: &str = "this site is fenced, because another one takes over: connect to that one. If none has, \
+    `mqadmin cluster fence --undo` opens this one";
 
 /// The field of the answer that has the [`LogRange`]. The answer's body is the compressed queue list, as for
 /// `BEGIN_BACKUP`, but only if the log's start or the deletions are newer than the standby's.

@@ -247,8 +247,11 @@ fn doubles_always_have_a_fraction() {
 #[test]
 fn indented_text_looks_as_java_writes_configuration_files() {
     let value = read(r#"{a:{},b:[],c:[1,2],d:["x",{y:1}],e:{0:1,1:2},f:{{q:1}:{0:5}}}"#).unwrap();
-    let expected = "{\n\t\"a\":{},\n\t\"b\":[],\n\t\"c\":[1,2],\n\t\"d\":[\n\t\t\"x\",\n\t\t{\n\t\t\t\"y\":1\n\t\t}\n\t],\n\
-        \t\"e\":{0:1,1:2\n\t},\n\t\"f\":{{\n\t\t\t\"q\":1\n\t\t}:{0:5\n\t\t}\n\t}\n}";
+    let expected = "{\n\t\"a\":{},\n\t\"b\":[],\n\t\"c\":[1,2],\n\
+                    \t\"d\":[\n\t\t\"x\",\n\t\t{\n\t\t\t\"y\":1\n\
+                    \t\t}\n\t],\n\t\"e\":{0:1,1:2\n\
+                    \t},\n\t\"f\":{{\n\t\t\t\"q\":1\n\
+                    \t\t}:{0:5\n\t\t}\n\t}\n}";
     assert_eq!(
         String::from_utf8(encode_pretty(&value, Flavour::Fastjson)).unwrap(),
         expected

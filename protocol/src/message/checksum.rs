@@ -115,7 +115,8 @@ fn encode_seal(crc: u32) -> [u8; SEAL_LEN] {
 }
 
 impl RecordFields<'_> {
-    /// How many bytes a seal and its separators add. 0 if the properties, or a record of `max_len` bytes, have no room for them.
+    /// How many bytes a seal and its separators add. 0 if the properties, or a record of `max_len` bytes, have no room
+    /// for them.
     #[must_use]
     pub fn seal_len(&self, max_len: usize) -> usize {
         // Deferred messages get `DEFERRED_MARKER` before the seal. Others get one separator, unless their properties

@@ -133,7 +133,8 @@ pub enum MessageError {
     },
     /// The stated size exceeds the available bytes, or is too small for a record.
     #[error(
-        "the message says it has {size} bytes; at least {MIN_RECORD_LEN} and at most the {available} that are left were expected"
+        "the message says it has {size} bytes; at least {MIN_RECORD_LEN} and at most the {available} that are left \
+         were expected"
     )]
     Size {
         /// What the record says.

@@ -33,7 +33,8 @@ pub(crate) struct Call {
     pub(crate) session: Arc<Session>,
     pub(crate) responses: Arc<Responses>,
     pub(crate) deadline: Instant,
-    /// The client's slot on its connection. `None` for HTTP, and in background requests, which must not keep the slot alive.
+    /// The client's slot on its connection. `None` for HTTP, and in background requests, which must not keep the slot
+    /// alive.
     pub(crate) slot: Option<Arc<ClientSlot>>,
     pub(crate) namespace: String,
     peer: Arc<str>,

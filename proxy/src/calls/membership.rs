@@ -212,8 +212,8 @@ impl Call {
                 .map(|name| format!(" of cluster {name} (rocketMQClusterName)"))
                 .unwrap_or_default();
             format!(
-                "if it was created, start its broker sets (see `mqadmin cluster status`). Otherwise \
-                 create it with `mqadmin topic create {topic}`, or set autoCreateTopicEnable=true at the brokers{of_cluster}"
+                "if it was created, start its broker sets (see `mqadmin cluster status`). Otherwise create it with \
+                 `mqadmin topic create {topic}`, or set autoCreateTopicEnable=true at the brokers{of_cluster}"
             )
         };
         if is_retry_or_dlq || masters.is_empty() {

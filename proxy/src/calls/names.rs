@@ -65,7 +65,8 @@ impl Call {
             tracing::warn!(
                 client = member.identity.client_id,
                 namespace = format!("{namespace:.127}"),
-                "a client's namespace is ignored, so it shares topics and groups with all others: set grpcEnableNamespaces=true"
+                "a client's namespace is ignored, so it shares topics and groups with all others: set \
+                 grpcEnableNamespaces=true"
             );
         }
     }

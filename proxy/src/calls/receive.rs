@@ -198,10 +198,20 @@ fn validate_request(
             "the filter must be *, or tags joined by ||",
         )
     })?;
-    let permit = call.context.receive_permits.clone().try_acquire_owned().map_err(|_| {
-        let limit = call.context.config.grpc.max_waiting;
-        Refusal::new(code::TOO_MANY_REQUESTS, format!("{limit} calls wait for messages at the proxy, no more are allowed (grpcMaxWaitingReceives)"))
-    })?;
+    let permit = call
+        .context
+        .receive_permits
+        .clone()
+        .try_acquire_owned()
+        .map_err(|_| {
+            let limit = call.context.config.grpc.max_waiting;
+            Refusal::new(
+                code::TOO_MANY_REQUESTS,
+                format!(
+                    "{limit} calls wait for messages at the proxy, no more are allowed (grpcMaxWaitingReceives)"
+                ),
+            )
+        })?;
     // `queue_id: -1` means any queue, and `init_mode: 1` starts a new group at the end of the queues.
     let header = PopMessageRequest {
         consumer_group: group,
@@ -298,8 +308,8 @@ async fn wait_for_messages(
             route = changed;
             continue;
         }
-        // Poll again while there is time. If no broker answered, `backoff_and_refresh_route` backs off first, or fails if the refusal
-        // is permanent.
+        // Poll again while there is time. If no broker answered, `backoff_and_refresh_route` backs off first, or fails
+        // if the refusal is permanent.
         route = match (has_empty_answer, Instant::now() < until) {
             (true, true) => call.route(topic).await?,
             // Time is up. If one broker was empty and another refused permanently, report the refusal rather than "no
@@ -630,7 +640,8 @@ impl ReceivedBatch {
         let len = response.encoded_len();
         if !self.receive.call.session.member.can_receive(len) {
             let reason = format!(
-                "the message has {len} bytes, and the consumer's SDK takes {DEFAULT_GRPC_MESSAGE_LIMIT}: send smaller messages, or consume with the SDK for Java, Go, Python or C++"
+                "the message has {len} bytes, and the consumer's SDK takes {DEFAULT_GRPC_MESSAGE_LIMIT}: send smaller \
+                 messages, or consume with the SDK for Java, Go, Python or C++"
             );
             self.dead_letter(record, &reason);
             return None;
@@ -666,7 +677,8 @@ impl Drop for ReceivedBatch {
             && !self.receive.call.context.stopping.is_cancelled()
             && let Some(position) = self.encoded.pop()
         {
-            let reason = "the consumer has not read the message, which has more than 4 MiB: raise the limit of its gRPC channel";
+            let reason = "the consumer has not read the message, which has more than 4 MiB: raise the limit of its \
+                          gRPC channel";
             let failure = self.receipt(position).nack_request(Backoff::GroupPolicy);
             self.send_oneway(failure.with_ext(LAST_ERROR, reason));
         }

@@ -156,7 +156,8 @@ pub(crate) async fn store(call: &Call, send: ValidatedSend) -> Result<Sent> {
 fn check_message_type(topic: &str, only_type: Option<i32>, sent_type: i32) -> Result<()> {
     if sent_type == message_type::PRIORITY && only_type != Some(sent_type) {
         let reason = format!(
-            "topic {topic} has no priorities: use another topic, or `mqadmin topic alter {topic} --set message.type=PRIORITY`"
+            "topic {topic} has no priorities: use another topic, or `mqadmin topic alter {topic} --set \
+             message.type=PRIORITY`"
         );
         return Err(Refusal::new(
             code::MESSAGE_PROPERTY_CONFLICT_WITH_TYPE,
@@ -168,7 +169,8 @@ fn check_message_type(topic: &str, only_type: Option<i32>, sent_type: i32) -> Re
         .find(|(kind, _)| Some(*kind) == only_type && *kind != sent_type)
     {
         let reason = format!(
-            "topic {topic} takes only messages of type {name}: use another topic, or `mqadmin topic alter {topic} --set message.type=MIXED`"
+            "topic {topic} takes only messages of type {name}: use another topic, or `mqadmin topic alter {topic} \
+             --set message.type=MIXED`"
         );
         return Err(Refusal::new(
             code::MESSAGE_PROPERTY_CONFLICT_WITH_TYPE,
@@ -298,7 +300,8 @@ fn validate(
             first.message_group != message.message_group
                 || first.message_type.max(message.message_type) > message_type::FIFO
         }) {
-            let reason = "the messages of one send must have the same message group, no priority, and be neither timed nor transactional";
+            let reason = "the messages of one send must have the same message group, no priority, and be neither timed \
+                          nor transactional";
             return Err(Refusal::new(
                 code::MESSAGE_PROPERTY_CONFLICT_WITH_TYPE,
                 reason,

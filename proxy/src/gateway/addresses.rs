@@ -96,8 +96,9 @@ impl Addresses<'_> {
         };
         let address = address_of(name).ok_or_else(|| {
             Refusal::error(format!(
-                "{name} has no address for RocketMQ's classic clients at the proxy's port: start it with --advertise HOST:PORT, or run \
-                 `mqadmin broker alter {name} --set remotingAccessAddr=HOST:PORT`, with the address that they dial"
+                "{name} has no address for RocketMQ's classic clients at the proxy's port: start it with --advertise \
+                 HOST:PORT, or run `mqadmin broker alter {name} --set remotingAccessAddr=HOST:PORT`, with the address \
+                 that they dial"
             ))
         })?;
         // Two live sets must not share an address, because a gateway relays to only one set.
@@ -106,7 +107,8 @@ impl Addresses<'_> {
             *other != name && !set.members.is_empty() && address_of(other) == Some(address)
         }) {
             Some((other, _)) => Err(Refusal::error(format!(
-                "{name} and {other} both advertise {address}: give each set its own proxies and address (--advertise, remotingAccessAddr)"
+                "{name} and {other} both advertise {address}: give each set its own proxies and address (--advertise, \
+                 remotingAccessAddr)"
             ))),
             None => Ok(address),
         }

@@ -111,8 +111,8 @@ impl Gateway {
             topology = self.topology.cached();
         }
         tracing::warn!(
-            "the brokers have no users, so whoever reaches {port} can administer the cluster, and delete its topics. Turn on \
-             their access control, or set gatewayEnable=false to serve only the gRPC SDKs and HTTP there"
+            "the brokers have no users, so whoever reaches {port} can administer the cluster, and delete its topics. \
+             Turn on their access control, or set gatewayEnable=false to serve only the gRPC SDKs and HTTP there"
         );
     }
 

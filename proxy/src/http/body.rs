@@ -27,7 +27,8 @@ pub(super) async fn read(
 ) -> Result<(Bytes, RequestCharge)> {
     let too_large = || {
         let message = format!(
-            "the request's body has more than {max_len} bytes: send less at once. For sends, maxMessageSize sets the limit"
+            "the request's body has more than {max_len} bytes: send less at once. For sends, maxMessageSize sets the \
+             limit"
         );
         Error::new(ErrorName::TooLarge, message)
     };

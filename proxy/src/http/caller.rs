@@ -41,7 +41,8 @@ pub(super) fn begin_call(
         if !(peer.is_encrypted || host.is_loopback() || context.config.grpc.http_plain_passwords) {
             return Err(Error::new(
                 ErrorName::Forbidden,
-                "a password from another machine needs TLS: use https://. If a balancer ends TLS, set httpAllowPasswordsWithoutTls=true",
+                "a password from another machine needs TLS: use https://. If a balancer ends TLS, set \
+                 httpAllowPasswordsWithoutTls=true",
             ));
         }
         let (user, password) = parse_basic(authorization.as_bytes()).ok_or_else(|| {

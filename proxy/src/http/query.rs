@@ -50,7 +50,8 @@ impl Query {
         })
     }
 
-    /// The values of a parameter that may be repeated. An empty one is refused: it is usually a script's unset variable.
+    /// The values of a parameter that may be repeated. An empty one is refused: it is usually a script's unset
+    /// variable.
     pub(super) fn all(&mut self, name: &'static str) -> Result<Vec<String>> {
         self.known.push(name);
         let found = self.parameters.extract_if(.., |(given, _)| given == name);

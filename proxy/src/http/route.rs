@@ -51,8 +51,9 @@ impl Route {
             _ => {
                 return Err(Error::new(
                     ErrorName::NotFound,
-                    "no such route: POST to /v1/topics/TOPIC/messages or /batch, or to /v1/topics/TOPIC/groups/GROUP/receive, \
-                     /ack, /extend, /retry or /reject. GET /v1/openapi.json describes them",
+                    "no such route: POST to /v1/topics/TOPIC/messages or /batch, or to \
+                     /v1/topics/TOPIC/groups/GROUP/receive, /ack, /extend, /retry or /reject. GET /v1/openapi.json \
+                     describes them",
                 ));
             }
         };

@@ -181,7 +181,8 @@ impl Sending<'_> {
                 name if name.starts_with(CLOUD_EVENTS) => name,
                 "content-encoding" if value != "identity" => {
                     return Err(Error::invalid(
-                        "a body is stored as it comes: leave out Content-Encoding, and name a compression in a property",
+                        "a body is stored as it comes: leave out Content-Encoding, and name a compression in a \
+                         property",
                     ));
                 }
                 _ => continue,
@@ -271,7 +272,8 @@ impl Sending<'_> {
                 .has_dedup_window
         {
             return Err(Error::invalid(format!(
-                "topic {topic} does not deduplicate: leave out dedupId and Idempotency-Key, or run `mqadmin topic alter {topic} --set dedup.window=600`"
+                "topic {topic} does not deduplicate: leave out dedupId and Idempotency-Key, or run `mqadmin topic \
+                 alter {topic} --set dedup.window=600`"
             )));
         }
         store(&call, validated).await.map_err(Error::of_store)

@@ -75,7 +75,8 @@ pub(super) async fn settle(
         return Ok(b"{}\n".to_vec());
     }
     let message = format!(
-        "the receipts in `stale` had no effect: {cause}. Use a receipt with the topic and group of its receive, and before `invisible` ends"
+        "the receipts in `stale` had no effect: {cause}. Use a receipt with the topic and group of its receive, and \
+         before `invisible` ends"
     );
     let mut error = Error::new(ErrorName::StaleReceipts, message);
     error.stale = stale;

@@ -67,7 +67,8 @@ impl Sessions {
         }
     }
 
-    /// Keeps the session of a closed connection or of an HTTP request, unless the client has terminated or the proxy is stopping.
+    /// Keeps the session of a closed connection or of an HTTP request, unless the client has terminated or the proxy is
+    /// stopping.
     pub(crate) fn linger(&self, session: Arc<Session>) {
         let identity = session.member.identity.clone();
         let has_terminated = session.member.activity.lock().has_terminated();

@@ -67,7 +67,8 @@ async fn dispatch(
         .into_iter()
         .find(|method| Some(*method) == requested)
     else {
-        let reason = "the proxy serves the calls of producers, simple consumers and push consumers; this is none of them";
+        let reason = "the proxy serves the calls of producers, simple consumers and push consumers; this is none of \
+                      them";
         return Err(tonic::Status::unimplemented(reason));
     };
     let frames = match handle_call(shared, method, headers, body, encoding).await {

@@ -120,7 +120,8 @@ async fn serve_remoting(
     let refusal_reason = if config.grpc.gateway_enable {
         permit.is_none().then(|| proxy.connection_limit_message())
     } else {
-        let refusal_reason = "with gatewayEnable=false this port serves only the gRPC SDKs and HTTP; other clients need that of a name server";
+        let refusal_reason = "with gatewayEnable=false this port serves only the gRPC SDKs and HTTP; other clients \
+            need that of a name server";
         proxy.log_connection_failure(peer, &refusal_reason);
         Some(refusal_reason.to_owned())
     };

@@ -64,14 +64,15 @@ impl MemoryBudget {
             return Ok([client_charge, total_charge]);
         }
         let reason = format!(
-            "too many topics and filters: the proxy keeps {} bytes of them, and {share} for one client (grpcMaxPendingBytes)",
+            "too many topics and filters: the proxy keeps {} bytes of them, and {share} for one client \
+             (grpcMaxPendingBytes)",
             self.limit
         );
         Err(Refusal::new(code::TOO_MANY_REQUESTS, reason))
     }
 
-    /// Gives memory back whenever the load has been at most half of its peak for a whole period. Under a steady load it does
-    /// nothing, because the pages would be needed again at once.
+    /// Gives memory back whenever the load has been at most half of its peak for a whole period. Under a steady load it
+    /// does nothing, because the pages would be needed again at once.
     pub(crate) async fn release_when_idle(&self, period: Duration, release: fn()) {
         let mut peak = 0;
         loop {

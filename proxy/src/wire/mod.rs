@@ -1,5 +1,5 @@
-//! The messages of the service `apache.rocketmq.v2.MessagingService`, as far as the proxy reads or writes them. Apache defines them in
-//! <https://github.com/apache/rocketmq-apis>.
+//! The messages of the service `apache.rocketmq.v2.MessagingService`, as far as the proxy reads or writes them. Apache
+//! defines them in <https://github.com/apache/rocketmq-apis>.
 //!
 //! The definitions are simplified without changing the protobuf encoding: an enum is an `i32` with constants, a `oneof`
 //! is a group of optional fields, and a map is a list of pairs.

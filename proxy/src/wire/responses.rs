@@ -119,7 +119,8 @@ impl Responses {
             return Ok(());
         }
         let reason = format!(
-            "too many responses are not read yet: the proxy keeps {} bytes of them, and {} for one connection (grpcMaxPendingBytes)",
+            "too many responses are not read yet: the proxy keeps {} bytes of them, and {} for one connection \
+             (grpcMaxPendingBytes)",
             self.limit,
             self.limit / CONNECTION_SHARE_DIVISOR
         );

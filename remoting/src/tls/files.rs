@@ -83,8 +83,8 @@ fn read_pem(setting: &'static str, path: &Path, conversion_hint: &str) -> Result
 }
 
 fn read_certificates(setting: &'static str, path: &Path) -> Result<Chain, TlsError> {
-    let conversion_hint = "no certificate in it, in PEM. Convert DER with `openssl x509 -inform der -in FILE -out cert.pem`, \
-                   PKCS #12 with `openssl pkcs12 -nokeys -in FILE -out cert.pem`";
+    let conversion_hint = "no certificate in it, in PEM. Convert DER with `openssl x509 -inform der -in FILE -out \
+        cert.pem`, PKCS #12 with `openssl pkcs12 -nokeys -in FILE -out cert.pem`";
     let certificates =
         CertificateDer::pem_slice_iter(read_pem(setting, path, conversion_hint)?.as_bytes())
             .collect::<Result<Chain, _>>()
@@ -122,7 +122,11 @@ pub(super) fn file_expiry_warning(path: &Path) -> Option<String> {
 fn expiry_warning(chain: &[CertificateDer<'_>], path: &Path) -> Option<String> {
     let end = not_after(chain.first()?)?;
     let path = path.display();
-    (end.to_system_time() < SystemTime::now()).then(|| format!("the certificate {path} has expired at {end}, and whoever checks it refuses it: renew the file"))
+    (end.to_system_time() < SystemTime::now()).then(|| {
+        format!(
+            "the certificate {path} has expired at {end}, and whoever checks it refuses it: renew the file"
+        )
+    })
 }
 
 /// The end of a certificate's validity (RFC 5280, 4.1).

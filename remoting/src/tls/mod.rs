@@ -201,11 +201,13 @@ impl ClientTls {
             None
         } else if self.test_mode {
             Some(
-                "a trustCertPath names a CA, but test mode accepts any server: set tls.test.mode.enable=false and tls.client.authServer=true",
+                "a trustCertPath names a CA, but test mode accepts any server: set tls.test.mode.enable=false and \
+                 tls.client.authServer=true",
             )
         } else if !self.auth_server {
             Some(
-                "a trustCertPath names a CA, but the certificates of servers are not checked against it: set tls.client.authServer=true",
+                "a trustCertPath names a CA, but the certificates of servers are not checked against it: set \
+                 tls.client.authServer=true",
             )
         } else {
             None

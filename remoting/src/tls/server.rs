@@ -147,9 +147,9 @@ impl Acceptor {
         if !is_probe && is_due(&self.last_plain_client_warning, PLAIN_CLIENT_LOG_INTERVAL) {
             tracing::warn!(
                 %peer, port,
-                "a client without TLS was turned away: turn TLS on there (mqadmin: --tls-ca FILE; Java: -Dtls.enable=true; Spring Boot: \
-                 rocketmq.producer.tls-enable=true, and tlsEnable of each listener; HTTP: https://), or admit such clients with \
-                 tls.server.mode=permissive"
+                "a client without TLS was turned away: turn TLS on there (mqadmin: --tls-ca FILE; Java: \
+                 -Dtls.enable=true; Spring Boot: rocketmq.producer.tls-enable=true, and tlsEnable of each listener; \
+                 HTTP: https://), or admit such clients with tls.server.mode=permissive"
             );
         }
         Ok(())

@@ -1,4 +1,5 @@
-//! `topic resize`, and `broker drain`, `resume`, `describe` and `retire`. `tests/interop/scaling.sh` tries them with stock clients.
+//! `topic resize`, and `broker drain`, `resume`, `describe` and `retire`. `tests/interop/scaling.sh` tries them with
+//! stock clients.
 
 mod broadcast;
 mod drain;

@@ -55,8 +55,8 @@ fn two_masters(epochs: &[i64], acknowledged: &[Taken]) -> Vec<String> {
     breaches
 }
 
-/// A message that was sent after another one had been acknowledged or consumed must follow it in the log. So each queue is in
-/// order, and an old master has acknowledged nothing after a new one began.
+/// A message that was sent after another one had been acknowledged or consumed must follow it in the log. So each queue
+/// is in order, and an old master has acknowledged nothing after a new one began.
 fn out_of_order(mut seen: Vec<Taken>) -> Vec<String> {
     seen.sort_by_key(|taken| std::cmp::Reverse(taken.id.physical_offset));
     let mut breaches = Vec::new();

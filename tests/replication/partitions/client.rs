@@ -1,5 +1,5 @@
-//! An application on a host of its own: it sends and consumes until it is told that all faults are over. Then it waits until its
-//! messages are taken and delivered again, and writes down what it was told.
+//! An application on a host of its own: it sends and consumes until it is told that all faults are over. Then it waits
+//! until its messages are taken and delivered again, and writes down what it was told.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;

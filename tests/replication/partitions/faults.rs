@@ -89,7 +89,8 @@ impl Fault {
     }
 }
 
-/// One host is alone, or there are two sides, and some hosts reach both. Half of the time packets are lost in one direction only.
+/// One host is alone, or there are two sides, and some hosts reach both. Half of the time packets are lost in one
+/// direction only.
 fn any_cuts(random: &mut Random) -> Cuts {
     let alone = random.below(HOSTS);
     let mut sides = [1; HOSTS];

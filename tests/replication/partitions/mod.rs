@@ -1,5 +1,5 @@
-//! Three name servers, three brokers and two applications, each on a host of its own, while processes end or stand still and the
-//! network is slow or divided. Whatever a client was told must be true at the end.
+//! Three name servers, three brokers and two applications, each on a host of its own, while processes end or stand
+//! still and the network is slow or divided. Whatever a client was told must be true at the end.
 //!
 //! `MINIMQ_SOAK_S` says for how many seconds there are faults, `MINIMQ_SOAK_SEED` which ones.
 

@@ -1,5 +1,6 @@
-//! Hosts in network namespaces of their own, joined by a bridge. Every host has fixed neighbours: so what one sends to another is
-//! dropped when it gets a wrong hardware address for it. That needs no firewall in the kernel, and works in one direction too.
+//! Hosts in network namespaces of their own, joined by a bridge. Every host has fixed neighbours: so what one sends to
+//! another is dropped when it gets a wrong hardware address for it. That needs no firewall in the kernel, and works in
+//! one direction too.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};

@@ -88,7 +88,8 @@ impl Reader {
         self.loader.recent_failure()
     }
 
-    /// Whether blocks were downloaded again and again within the last minute, because the cache is too small for its consumers.
+    /// Whether blocks were downloaded again and again within the last minute, because the cache is too small for its
+    /// consumers.
     #[must_use]
     pub fn is_thrashing(&self) -> bool {
         self.loader.is_thrashing()

@@ -194,8 +194,8 @@ impl Reader {
         // With segments left unsearched, an empty result would wrongly say that the key does not exist.
         if let Some(next) = unsearched.first().filter(|_| newest.records.is_empty()) {
             let text = format!(
-                "the key is not in the newest {MAX_SEARCHED_SEGMENTS} archived segments of this time range, and one query searches no more: ask \
-                 again with the end time {}",
+                "the key is not in the newest {MAX_SEARCHED_SEGMENTS} archived segments of this time range, and one \
+                 query searches no more: ask again with the end time {}",
                 next.last_ms
             );
             return Err(io::Error::new(io::ErrorKind::QuotaExceeded, text));

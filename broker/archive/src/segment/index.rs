@@ -256,7 +256,8 @@ impl Trailer {
         let version = bytes.get_u32();
         if version != VERSION {
             let text = format!(
-                "{storage}/{name} has version {version} of the format, and this release reads version {VERSION}: use the release that wrote it"
+                "{storage}/{name} has version {version} of the format, and this release reads version {VERSION}: use \
+                 the release that wrote it"
             );
             return Err(io::Error::new(io::ErrorKind::InvalidData, text));
         }

@@ -262,7 +262,8 @@ impl Storage {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Err(io::Error::new(
                 error.kind(),
                 format!(
-                    "{self}/{name} is missing. Check that this is the archive's place, or put the object back from a copy"
+                    "{self}/{name} is missing. Check that this is the archive's place, or put the object back from a \
+                     copy"
                 ),
             )),
             Err(error) => Err(self.operation_error("read", name, &error)),

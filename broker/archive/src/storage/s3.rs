@@ -23,7 +23,8 @@ use super::{
 const RETRY_TIMEOUT: Duration = Duration::from_secs(180);
 const INITIAL_BACKOFF: Duration = Duration::from_millis(250);
 const MAX_BACKOFF: Duration = Duration::from_secs(8);
-const CONDITIONAL_PUT_HINT: &str = "If it has no conditional writes, set AWS_CONDITIONAL_PUT=disabled, and never let two writers use this path at once";
+const CONDITIONAL_PUT_HINT: &str = "If it has no conditional writes, set AWS_CONDITIONAL_PUT=disabled, and never let \
+    two writers use this path at once";
 
 #[derive(Clone)]
 pub(super) struct Bucket {

@@ -18,8 +18,9 @@ const CREDENTIAL_VARIABLES: [&str; 3] = [
 ];
 /// Shorter credentials are not redacted, because they would match ordinary words.
 const MIN_REDACTED_LENGTH: usize = 8;
-const CHECK_SETTINGS: &str = "Check the bucket, and AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT; an endpoint \
-    without TLS needs AWS_ALLOW_HTTP=true, one with an authority of its own SSL_CERT_FILE, and a slow link a longer AWS_TIMEOUT";
+const CHECK_SETTINGS: &str = "Check the bucket, and AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and \
+    AWS_ENDPOINT; an endpoint without TLS needs AWS_ALLOW_HTTP=true, one with an authority of its own SSL_CERT_FILE, \
+    and a slow link a longer AWS_TIMEOUT";
 
 struct Refusal {
     status: u16,

@@ -130,8 +130,8 @@ impl Archiver {
             return Ok(());
         }
         Err(Refusal::error(format!(
-            "to continue behind the archive, this log needs {needed} free bytes, and the disk has {room}. Restore a newer backup, or \
-             move the store away: an empty one needs no room"
+            "to continue behind the archive, this log needs {needed} free bytes, and the disk has {room}. Restore a \
+             newer backup, or move the store away: an empty one needs no room"
         )))
     }
 

@@ -98,8 +98,8 @@ impl Archiver {
         match stored.manifest {
             Some(manifest) => plan.manifest = manifest,
             None => plan.warnings.push(
-                "the archive has no record of its settings, purges or deletion. Check them: removed messages whose objects still exist \
-                 may be back".to_owned(),
+                "the archive has no record of its settings, purges or deletion. Check them: removed messages whose \
+                 objects still exist may be back".to_owned(),
             ),
         }
         let object_count = stored.objects.len();
@@ -109,7 +109,8 @@ impl Archiver {
             .await?;
         if plan.segments.len() < object_count {
             plan.warnings.push(format!(
-                "{} of its objects are left out as purged, repeated, abandoned or damaged: see `mqadmin archive orphans`",
+                "{} of its objects are left out as purged, repeated, abandoned or damaged: see `mqadmin archive \
+                 orphans`",
                 object_count - plan.segments.len()
             ));
         }
@@ -212,8 +213,8 @@ impl Archiver {
             .max();
         match candidates.first() {
             Some(newest) if known_end < Some(newest.to) => Err(Refusal::error(format!(
-                "{}/{} is damaged, and only it says where its topic ends. Put it back from a copy, or move it away to give its \
-                 messages up",
+                "{}/{} is damaged, and only it says where its topic ends. Put it back from a copy, or move it away to \
+                 give its messages up",
                 self.storage()?,
                 newest.name(&plan.topic)
             ))),
@@ -309,8 +310,9 @@ impl Archiver {
             }
             if has_diverged {
                 return Err(Refusal::error(format!(
-                    "this store and the archive have different messages in queue {id} of topic {name}. Nothing was changed. Save the \
-                     store's with `mqadmin topic consume --each json`, move the store away, and repeat this on an empty or newly restored one"
+                    "this store and the archive have different messages in queue {id} of topic {name}. Nothing was \
+                     changed. Save the store's with `mqadmin topic consume --each json`, move the store away, and \
+                     repeat this on an empty or newly restored one"
                 )));
             }
         }

@@ -357,7 +357,8 @@ impl Filters {
     fn why_not_ready(&self, attached: &ActiveAttachment) -> Option<&'static str> {
         if !self.log.catch_up.is_current() {
             return Some(
-                "it may be outdated, so the group waits until this broker has caught up with the catalog. See `mqadmin cluster status`",
+                "it may be outdated, so the group waits until this broker has caught up with the catalog. See `mqadmin \
+                 cluster status`",
             );
         }
         attached.lacks_module().then_some(

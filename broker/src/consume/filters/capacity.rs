@@ -46,7 +46,8 @@ pub(super) fn versions_to_evict(
         };
         let oldest = largest.and_then(Vec::pop).ok_or_else(|| {
             Refusal::error(format!(
-                "a broker keeps at most {MAX_VERSIONS} versions of filters, with {} MiB together: delete some with `mqadmin filter delete`",
+                "a broker keeps at most {MAX_VERSIONS} versions of filters, with {} MiB together: delete some with \
+                 `mqadmin filter delete`",
                 MAX_BYTES >> 20
             ))
         })?;

@@ -183,7 +183,8 @@ impl Filters {
                 attached.attachment.name == name && attached.attachment.version == version,
                 || {
                     format!(
-                        "{name}@{version} is in use by group {group} for topic {topic}: detach it, or attach another version"
+                        "{name}@{version} is in use by group {group} for topic {topic}: detach it, or attach another \
+                         version"
                     )
                 },
             )?;

@@ -85,8 +85,9 @@ impl MissingAttachments {
                 None => attachment.filter(),
             };
             Some(format!(
-                "group {group} gets nothing of topic {topic} here, because this broker lacks the filter {filter} that {set} applies. \
-                 Run `mqadmin filter attach {filter} -g {group} -t {topic}`, or `mqadmin filter detach -g {group} -t {topic}`"
+                "group {group} gets nothing of topic {topic} here, because this broker lacks the filter {filter} that \
+                 {set} applies. Run `mqadmin filter attach {filter} -g {group} -t {topic}`, or `mqadmin filter detach \
+                 -g {group} -t {topic}`"
             ))
         })
     }
@@ -96,8 +97,9 @@ impl MissingAttachments {
     pub(super) fn explain_unknown_attachments(&self) -> Option<String> {
         self.sets_with_hidden_attachments.read().first().map(|set| {
             format!(
-                "a filtered group may get unfiltered messages here, because {set} applies filters that this broker lacks and may not see. \
-                 Repeat `mqadmin filter attach`, and give this broker an admin account in accessKey and secretKey"
+                "a filtered group may get unfiltered messages here, because {set} applies filters that this broker \
+                 lacks and may not see. Repeat `mqadmin filter attach`, and give this broker an admin account in \
+                 accessKey and secretKey"
             )
         })
     }

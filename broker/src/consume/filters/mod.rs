@@ -31,7 +31,8 @@ use late_calls::LateCalls;
 pub(crate) use manage::DeploymentPlan;
 pub(crate) use missing::MissingAttachments;
 
-pub(crate) const NO_SERVER: &str = "no filter server of this release is registered at this broker. Start mqfiltersrv with it as connectWhichBroker";
+pub(crate) const NO_SERVER: &str = "no filter server of this release is registered at this broker. Start mqfiltersrv \
+    with it as connectWhichBroker";
 
 pub(crate) struct Filters {
     pub(crate) config: Arc<Config<BrokerConfig>>,

@@ -288,8 +288,8 @@ impl Positions {
         let limit_for_unknown = limit.div_ceil(UNKNOWN_OFFSET_DIVISOR);
         if !is_known && count >= limit_for_unknown {
             return Err(Refusal::error(format!(
-                "the broker has {count} offsets of consumer groups; above {limit_for_unknown} (a tenth of maxOffsets) it takes those \
-                 of its own groups and topics only: create group {group} and topic {topic} first"
+                "the broker has {count} offsets of consumer groups; above {limit_for_unknown} (a tenth of maxOffsets) \
+                 it takes those of its own groups and topics only: create group {group} and topic {topic} first"
             )));
         }
         Ok(())

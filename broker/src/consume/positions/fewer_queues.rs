@@ -36,8 +36,8 @@ impl Positions {
             let position = position.max(start);
             if position < end {
                 return Err(Refusal::error(format!(
-                    "readQueueNums is {new_count}, but messages that {group} has not consumed wait in queue {queue_id} of {topic} \
-                     ({} of them): lower writeQueueNums first, and readQueueNums when they are consumed. \
+                    "readQueueNums is {new_count}, but messages that {group} has not consumed wait in queue {queue_id} \
+                     of {topic} ({} of them): lower writeQueueNums first, and readQueueNums when they are consumed. \
                      `mqadmin group seek GROUP --to end` lets a group give them up",
                     end - position
                 )));

@@ -2,12 +2,12 @@
 //! memory, and two kinds of event make them wrong:
 //!
 //! - A seek, by which an operator has moved the group.
-//! - A *fork*: the queue has lost its messages from some offset on, and gives their offsets to new ones. That happens at
-//!   offset 0 when a topic is created again, and at the log's end after a restore, a power cut or a forced election.
+//! - A *fork*: the queue has lost its messages from some offset on, and gives their offsets to new ones. That happens
+//!   at offset 0 when a topic is created again, and at the log's end after a restore, a power cut or a forced election.
 //!
 //! An offset beyond a fork may belong to either *history* of the queue. It is believed if this broker has given the
-//! connection an offset since the fork, or if the group has already committed in the new history. Otherwise the consumer
-//! goes back to the fork.
+//! connection an offset since the fork, or if the group has already committed in the new history. Otherwise the
+//! consumer goes back to the fork.
 
 use minimq_store::StoreError;
 use minimq_store::internal::{QueueCursor, topic_deleted_at};
@@ -19,8 +19,9 @@ use crate::state::Fork;
 use super::connection::{ConnectionReads, QueueRead};
 use super::{GroupQueue, Positions};
 
-/// A consumer that keeps its own offsets, as a broadcasting one does, leaves no trace of the history that it has read. So
-/// its new connections are distrusted only for this long after a fork. RocketMQ's consumers find a new master within 33 s.
+/// A consumer that keeps its own offsets, as a broadcasting one does, leaves no trace of the history that it has read.
+/// So its new connections are distrusted only for this long after a fork. RocketMQ's consumers find a new master within
+/// 33 s.
 const DISTRUST_OF_OWN_OFFSETS_MS: i64 = 120_000;
 
 /// Identifies the history of a topic's queues by the log offsets of the latest forks.

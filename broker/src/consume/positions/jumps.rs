@@ -7,8 +7,8 @@ use crate::state::{QueueJump, QueueOffsets, jump_changes};
 use super::{GroupQueue, Positions};
 
 impl Positions {
-    /// Calls `write_targets`, which moves a group to `targets`. Then records what the group has skipped, and lets its rates
-    /// begin anew.
+    /// Calls `write_targets`, which moves a group to `targets`. Then records what the group has skipped, and lets its
+    /// rates begin anew.
     pub(crate) fn jump<'w>(
         &self,
         writer: &mut Writer<'w, StoreLog>,

@@ -119,7 +119,8 @@ impl Positions {
         }
     }
 
-    /// Counts what the group has not consumed below the start of the queue. Call it before the group moves past those messages.
+    /// Counts what the group has not consumed below the start of the queue. Call it before the group moves past those
+    /// messages.
     pub(crate) fn count_deleted(&self, queue: GroupQueue<'_>) {
         let queue_start = self.first_offset(queue.topic, queue.queue_id);
         if queue_start > 0 {
@@ -186,7 +187,8 @@ impl Positions {
         }
     }
 
-    /// For a POP group, the offsets below `end` that it has not consumed: its pending messages, and all from its cursor on.
+    /// For a POP group, the offsets below `end` that it has not consumed: its pending messages, and all from its cursor
+    /// on.
     pub(super) fn unacknowledged_below(
         &self,
         queue: GroupQueue<'_>,

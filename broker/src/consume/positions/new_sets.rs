@@ -15,8 +15,8 @@
 //! 3. `confirm_starts` adds A to the topic's remaining late starts. These groups were really new as far as A is
 //!    concerned, and are not rewound if they read from A later.
 //!
-//! The same task *announces* the start of a new group to the other sets. Their queues may wait for a member that does not
-//! read the topic yet, and must not start later than ours.
+//! The same task *announces* the start of a new group to the other sets. Their queues may wait for a member that does
+//! not read the topic yet, and must not start later than ours.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -81,8 +81,8 @@ impl NewSets {
     pub(crate) fn problem(&self) -> Option<String> {
         let failure = self.failure.lock().clone()?;
         Some(format!(
-            "this broker cannot find out which groups read its topics at other sets, so new groups start at the first message here, \
-             and the lag of stopped ones is too low: {failure}"
+            "this broker cannot find out which groups read its topics at other sets, so new groups start at the first \
+             message here, and the lag of stopped ones is too low: {failure}"
         ))
     }
 

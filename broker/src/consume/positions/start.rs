@@ -2,8 +2,8 @@
 //! offset must therefore have been added, and is read from its beginning.
 //!
 //! A pulling consumer chooses its start itself, and its heartbeat does not tell the choice: it has no time, and Java's
-//! polling consumer always claims to start at the end. But the consumer looks up the queue's end or searches for its time,
-//! and then pulls or commits there. The other queues start by the same rule.
+//! polling consumer always claims to start at the end. But the consumer looks up the queue's end or searches for its
+//! time, and then pulls or commits there. The other queues start by the same rule.
 
 use minimq_protocol::name;
 use minimq_store::StoreError;
@@ -63,7 +63,8 @@ impl Positions {
         0..self.topics.queue_count(topic).min(MAX_QUEUES)
     }
 
-    /// Called with the believed offset of a consumer's pull or commit. Stores the group's start if this is its first read.
+    /// Called with the believed offset of a consumer's pull or commit. Stores the group's start if this is its first
+    /// read.
     pub(crate) fn start_if_new(
         &self,
         reads: &mut ConnectionReads,

@@ -164,7 +164,8 @@ impl PullPlan {
         }
     }
 
-    /// Records how far the group has read, and what its filters have dropped before and after the messages that it gets.
+    /// Records how far the group has read, and what its filters have dropped before and after the messages that it
+    /// gets.
     pub(super) fn record_progress(&self, pulls: &Pulls, read: &PullRead) {
         let (progress, next) = (&self.stats.pulled, read.result.next_begin_offset.get());
         progress.record_read(self.offset..next);

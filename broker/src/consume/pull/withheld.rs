@@ -16,8 +16,8 @@ use super::{Pulls, status_name};
 /// The delay before the empty response. A consumer with a stale route may take this broker for the master and pull from
 /// it again at once, which without a delay would be a busy loop.
 const RESPONSE_DELAY: Duration = Duration::from_millis(50);
-/// The delay before a seek's target is named. A push consumer should act on its notice of the seek first, or it would get
-/// the messages at the target twice.
+/// The delay before a seek's target is named. A push consumer should act on its notice of the seek first, or it would
+/// get the messages at the target twice.
 const SEEK_DELAY: Duration = Duration::from_secs(1);
 
 impl PullPlan {

@@ -24,8 +24,8 @@ impl GroupWorker {
             .tables()
             .in_flight
             .with_topic(group, topic, |state| {
-                // `consumer_offset`, the first unacknowledged offset, equals the committed offset unless something else has moved
-                // that, such as a pull or a reset.
+                // `consumer_offset`, the first unacknowledged offset, equals the committed offset unless something else
+                // has moved that, such as a pull or a reset.
                 let needs_init = |offsets: &QueueOffsets, id: &i32| {
                     state
                         .queues

@@ -33,11 +33,13 @@ impl ReceiveService {
     pub(super) fn limit_refusal(&self, group: &str, config: &BrokerConfig) -> Refusal {
         let why = match self.nearest_limit(group, config).0 {
             Limit::PerGroup => format!(
-                "group {group} has {} messages that are in flight or wait for their turn in a message group: acknowledge some, or raise maxInFlightPerGroup",
+                "group {group} has {} messages that are in flight or wait for their turn in a message group: \
+                 acknowledge some, or raise maxInFlightPerGroup",
                 config.max_in_flight_per_group
             ),
             Limit::PerBroker => format!(
-                "the groups of the broker have {} messages in flight together: acknowledge some, delete unused groups with their offsets, or raise maxInFlight",
+                "the groups of the broker have {} messages in flight together: acknowledge some, delete unused groups \
+                 with their offsets, or raise maxInFlight",
                 config.max_in_flight
             ),
         };

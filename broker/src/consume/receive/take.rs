@@ -211,7 +211,8 @@ impl GroupWorker {
             tracing::warn!(
                 group,
                 topic,
-                "the topic is of type FIFO, but the group has no order: set it with `mqadmin group alter GROUP --set consumeMessageOrderly=true`"
+                "the topic is of type FIFO, but the group has no order: set it with `mqadmin group alter GROUP --set \
+                 consumeMessageOrderly=true`"
             );
         }
     }

@@ -383,7 +383,8 @@ impl GroupWorker {
         spawn(async move {
             let durable = durability.wait(&service.log, batch.journal_end);
             let outcome = if waiter.request.sdk_client.is_some() {
-                let why = "The disk or the slaves have not confirmed the delivery within the time of the request: try again";
+                let why = "The disk or the slaves have not confirmed the delivery within the time of the request: try \
+                           again";
                 tokio::time::timeout_at(waiter.poll_deadline + PROXY_DURABILITY_TIMEOUT, durable)
                     .await
                     .unwrap_or_else(|_| Err(Refusal::unavailable(RefusalKind::Unconfirmed, why)))

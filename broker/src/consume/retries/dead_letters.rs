@@ -82,7 +82,8 @@ impl<'b> DeadLetterQueue<'b> {
         })
     }
 
-    /// The stored ranges that begin among these offsets, and the one before them. Stored ranges may touch, but do not overlap.
+    /// The stored ranges that begin among these offsets, and the one before them. Stored ranges may touch, but do not
+    /// overlap.
     fn handled_near(&self, among: Range<i64>) -> Vec<Range<i64>> {
         let [start, end] = [among.start, among.end].map(|at| at.clamp(0, ANCHOR_KEY.into()) as i32);
         let near = |stored: &QueueOffsets| {
@@ -170,8 +171,8 @@ impl<'b> DeadLetterQueue<'b> {
         let limit = self.retries.config.get().max_offsets;
         if new > 0 && self.retries.offsets.len() + new > limit / 2 {
             return Err(Refusal::error(format!(
-                "each run of handled dead letters counts as an offset, and they may fill half of maxOffsets={limit}: handle the \
-                 oldest dead letters first, or raise that key"
+                "each run of handled dead letters counts as an offset, and they may fill half of maxOffsets={limit}: \
+                 handle the oldest dead letters first, or raise that key"
             )));
         }
         Ok(())
@@ -248,7 +249,8 @@ impl Retries {
         let settings = self.groups.get(group);
         if settings.is_some_and(|settings| settings.retry_queue_nums <= 0) {
             return Err(Refusal::error(format!(
-                "group {group} has no retry queues, so the message would be lost: give it one with `mqadmin group alter {group} --set retryQueueNums=1`"
+                "group {group} has no retry queues, so the message would be lost: give it one with `mqadmin group \
+                 alter {group} --set retryQueueNums=1`"
             )));
         }
         Ok(())

@@ -237,8 +237,8 @@ impl Retries {
             Destination::Retry { .. } => {
                 if properties.properties().get(property::RETRY_TOPIC).is_none() {
                     return Err(Refusal::error(format!(
-                        "the dead letter at offset {} has no room in its properties to name its topic, so it cannot be replayed: read it \
-                         from {}, and remove it with `mqadmin dlq discard`",
+                        "the dead letter at offset {} has no room in its properties to name its topic, so it cannot be \
+                         replayed: read it from {}, and remove it with `mqadmin dlq discard`",
                         message.queue_offset(),
                         name::dlq_topic(group)
                     )));

@@ -35,7 +35,8 @@ impl ReplicatedUsers {
             local_revision.filter(|revision| *revision > catalog.version.revision)
         {
             return Err(format!(
-                "the users are of revision {revision}, which the name servers have lost: rebuild the catalog with `mqadmin cluster init`"
+                "the users are of revision {revision}, which the name servers have lost: rebuild the catalog with \
+                 `mqadmin cluster init`"
             ));
         }
         let catalog_is_newer = local_revision < CatalogUsers::last_change(catalog);

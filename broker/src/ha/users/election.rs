@@ -65,8 +65,9 @@ impl Replication {
         let configured = self.config.get().users.configured_users().ok()?;
         (!has_epochs && configured.are_unchanged_in(&users.active())).then(|| {
             format!(
-                "this member has yet to get the users of its set, and cannot become master with those of its configuration. It gets \
-                 them from a master. If no other member is left, restore {} from a backup, or add a Super user to it and remove the first one",
+                "this member has yet to get the users of its set, and cannot become master with those of its \
+                 configuration. It gets them from a master. If no other member is left, restore {} from a backup, or \
+                 add a Super user to it and remove the first one",
                 users.files.users.display()
             )
         })

@@ -113,8 +113,8 @@ impl UserFiles {
 pub(super) fn quarantine_message(path: &Path, incoming: &Users) -> String {
     let source = incoming.catalog_version().map_or("master", |_| "catalog");
     format!(
-        "this broker had other users or policies than its {source}, and has taken the {source}'s. Its own are kept in {}: repeat the \
-         changes that you still want, and delete that file",
+        "this broker had other users or policies than its {source}, and has taken the {source}'s. Its own are kept in \
+         {}: repeat the changes that you still want, and delete that file",
         path.display()
     )
 }

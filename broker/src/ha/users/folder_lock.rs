@@ -39,8 +39,9 @@ impl UsersFolderLock {
             Ok(()) => Ok(Some(Self(file))),
             Err(TryLockError::Error(_)) => Ok(None),
             Err(TryLockError::WouldBlock) => Err(StartError::Setting(format!(
-                "another broker keeps its users in {}, and a slave would undo the other's changes there. Give each broker its own \
-                 authConfigPath with a copy of users.json, or leave the key out and copy the file to config/ in the store",
+                "another broker keeps its users in {}, and a slave would undo the other's changes there. Give each \
+                 broker its own authConfigPath with a copy of users.json, or leave the key out and copy the file to \
+                 config/ in the store",
                 folder.display()
             ))),
         }

@@ -125,8 +125,9 @@ impl ReplicatedUsers {
     fn missing_file_problem(&self) -> Option<String> {
         (self.file_was_lost.load(Ordering::Relaxed) && self.active().is_empty()).then(|| {
             format!(
-                "{} is missing. A slave gets it from its master; otherwise copy it from another member. Or delete {} and restart: \
-                 the broker then takes the users of its catalog, which a node has, and without one begins with new users",
+                "{} is missing. A slave gets it from its master; otherwise copy it from another member. Or delete {} \
+                 and restart: the broker then takes the users of its catalog, which a node has, and without one begins \
+                 with new users",
                 self.files.users.display(),
                 self.files.revision.display()
             )
@@ -173,8 +174,8 @@ impl Replication {
             && self.local_admin_account().is_none()
         {
             return Some(format!(
-                "innerClientAuthenticationCredentials names {name}, which is no enabled Super user with that password, so a slave \
-                 cannot copy its master with it: correct the user, or correct the key and restart"
+                "innerClientAuthenticationCredentials names {name}, which is no enabled Super user with that password, \
+                 so a slave cannot copy its master with it: correct the user, or correct the key and restart"
             ));
         }
         users

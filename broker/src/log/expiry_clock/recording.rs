@@ -85,7 +85,8 @@ impl Log {
                 }
                 ExpiryEdit::RetentionPeriods(periods) if periods.len() > 1 => tracing::warn!(
                     hours = periods[0].hours,
-                    "older messages keep the longer fileReservedTime that they had: to end that, set the key with `mqadmin broker alter`"
+                    "older messages keep the longer fileReservedTime that they had: to end that, set the key with \
+                     `mqadmin broker alter`"
                 ),
                 ExpiryEdit::RetentionPeriods(_) => {}
             }

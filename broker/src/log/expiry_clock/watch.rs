@@ -63,8 +63,8 @@ impl fmt::Display for Suspension {
         match *self {
             Self::Stepped { by_ms } => write!(
                 out,
-                "the wall clock has jumped {} by {}. Check it. Expiry resumes when the jump is undone, or after an hour if the name \
-                 servers have the same time",
+                "the wall clock has jumped {} by {}. Check it. Expiry resumes when the jump is undone, or after an \
+                 hour if the name servers have the same time",
                 if by_ms < 0 { "back" } else { "forward" },
                 rounded(by_ms)
             ),

@@ -34,7 +34,8 @@ pub(crate) const DELAYS: &str = "delayOffset.json";
 const FILES: [&str; 4] = [TOPICS, GROUPS, OFFSETS, DELAYS];
 
 const CHECKSUM_FILE: &str = "exported.properties";
-const CHECKSUM_FILE_HEADER: &str = "# Checksums of the files that the broker exported. A file with another checksum replaces its table at the next start.\n";
+const CHECKSUM_FILE_HEADER: &str = "# Checksums of the files that the broker exported. A file with another checksum \
+    replaces its table at the next start.\n";
 
 /// For each file, the checksums that it may have if it is an export.
 type Checksums = BTreeMap<&'static str, Vec<u32>>;
@@ -159,8 +160,8 @@ impl Exports {
         Ok(())
     }
 
-    /// Writes a file unless it has this content. `content` is called under a lock, so that an older state never replaces a
-    /// newer one.
+    /// Writes a file unless it has this content. `content` is called under a lock, so that an older state never
+    /// replaces a newer one.
     pub(crate) fn write(
         &self,
         name: &'static str,

@@ -15,7 +15,8 @@ use crate::state::Change;
 use super::{Journal, JournalLog, State, StoreLog, TableSource};
 
 const MAX_LISTED_ITEMS: usize = 20;
-const UNKNOWN_CONTENT: &str = "It may have changed topics, groups, offsets, filters or messages in flight, or have recalled a timer";
+const UNKNOWN_CONTENT: &str = "It may have changed topics, groups, offsets, filters or messages in flight, or have \
+    recalled a timer";
 
 impl Journal<StoreLog> {
     /// Rebuilds the tables from the readable records. They are then marked as `External`, like tables imported from
@@ -79,7 +80,8 @@ impl Journal<StoreLog> {
             // them, and they would never be redelivered. So forget the POP state of all groups and topics
             // (`None, None`).
             self.tables.in_flight.forget(None, None);
-            lines.push("groups that receive go on at their oldest unacknowledged message, so they may get later ones again".to_owned());
+            lines.push("groups that receive go on at their oldest unacknowledged message, so they may get later ones \
+                        again".to_owned());
         }
         self.set_source(state, TableSource::External);
         Ok(lines)

@@ -220,7 +220,9 @@ impl<L: JournalLog> Writer<'_, L> {
                 self.journal
                     .apply(&self.journal.tables, &mut self.state, change, &record_range);
             applied.map_err(|error| {
-                Refusal::error(format!("the change is recorded, but the topic's queues still have their messages: {error}"))
+                Refusal::error(format!(
+                    "the change is recorded, but the topic's queues still have their messages: {error}"
+                ))
             })?;
         }
         Ok(record_range.start)

@@ -81,7 +81,8 @@ pub(crate) fn internal_message<'m>(
 /// The refusal `MESSAGE_ILLEGAL`, with the text of the Java broker.
 pub(crate) fn illegal_message(config: &BrokerConfig) -> Refusal {
     let remark = format!(
-        "the message is illegal, maybe msg body or properties length not matched. msg body length limit {}B, msg properties length limit 32KB.",
+        "the message is illegal, maybe msg body or properties length not matched. msg body length limit {}B, msg \
+         properties length limit 32KB.",
         config.store.max_message_size
     );
     Refusal::new(response::MESSAGE_ILLEGAL, remark)
@@ -175,7 +176,8 @@ pub(crate) fn append_one(
         .unwrap_or(Err(AppendError::Closed))
 }
 
-/// As [`append_one`], and enters the message into its queue on this thread. That costs less than waking the dispatch thread.
+/// As [`append_one`], and enters the message into its queue on this thread. That costs less than waking the dispatch
+/// thread.
 pub(crate) fn append_and_dispatch(
     store: &Store,
     author: Author<'_>,

@@ -228,18 +228,21 @@ impl ReplicationGate {
             && let Some(id) = self.in_sync.electable_slaves().find(lacks_lease)
         {
             return Some(format!(
-                "the broker with brokerId={id} is silent and may have been elected master in the place of this one; this one \
-                 goes on when that broker answers, or when the name servers have removed it from the in-sync set"
+                "the broker with brokerId={id} is silent and may have been elected master in the place of this one; \
+                 this one goes on when that broker answers, or when the name servers have removed it from the in-sync \
+                 set"
             ));
         }
         let in_sync_count = self.in_sync.broker_count();
         let min_in_sync = self.min_in_sync();
         if self.must_restore && in_sync_count >= min_in_sync {
-            return Some("after a power cut, this master first asks its slaves for its last messages: try again in a few seconds".into());
+            return Some("after a power cut, this master first asks its slaves for its last messages: try again in a \
+                         few seconds".into());
         }
         (in_sync_count < min_in_sync).then(|| {
             format!(
-                "{in_sync_count} of {min_in_sync} brokers are in sync (minInSyncReplicas): more slaves must be connected, and have all messages"
+                "{in_sync_count} of {min_in_sync} brokers are in sync (minInSyncReplicas): more slaves must be \
+                 connected, and have all messages"
             )
         })
     }

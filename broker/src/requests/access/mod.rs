@@ -127,7 +127,8 @@ fn acl_settings(config: &BrokerConfig) -> AclSettings {
 fn open_access_warning(config: &BrokerConfig) -> Option<&'static str> {
     let is_exposed = config.bind_ip().is_ok_and(|ip| !ip.is_loopback());
     is_exposed.then_some(
-        "access control is off (aclEnable=false) and the ports for clients and slaves are open beyond this machine: whoever reaches them may do everything",
+        "access control is off (aclEnable=false) and the ports for clients and slaves are open beyond this machine: \
+         whoever reaches them may do everything",
     )
 }
 

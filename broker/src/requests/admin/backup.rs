@@ -45,7 +45,8 @@ fn range_to_copy(broker: &Broker) -> Result<CopyRange, Refusal> {
     let end = broker.store.log_store().settled_end();
     if !has_snapshot {
         return Err(Refusal::error(
-            "the log of this slave lacks the topics and groups. Its master is one of RocketMQ, or has changed nothing yet: back up a master of mini-MQ",
+            "the log of this slave lacks the topics and groups. Its master is one of RocketMQ, or has changed nothing \
+             yet: back up a master of mini-MQ",
         ));
     }
     broker.store.dispatcher().wait_for(end, CONFIRM_TIMEOUT);

@@ -174,7 +174,8 @@ fn update_locally(
     if sets_permission {
         broker.metadata.force_topic_registration().map_err(|refusal| Refusal {
             remark: format!(
-                "the settings are changed, but the name servers keep the old brokerPermission until this request is repeated: {}",
+                "the settings are changed, but the name servers keep the old brokerPermission until this request is \
+                 repeated: {}",
                 refusal.remark
             ).into(),
             ..refusal
@@ -199,7 +200,8 @@ fn check_changes(broker: &Broker, requested: &PropertiesFile) -> Result<(), Stri
     let port = after.server.listen_port;
     if (host, port) != (&before.broker.broker_ip1, before.server.listen_port) {
         if broker.role.uses_elections() || before.is_slave() {
-            return Err("the other members of its set know this broker by its address: change brokerIP1 and listenPort in its file, and restart it".to_owned());
+            return Err("the other members of its set know this broker by its address: change brokerIP1 and listenPort \
+                        in its file, and restart it".to_owned());
         }
         if port == 0 && before.server.listen_port != 0 {
             return Err("listenPort=0 cannot be set at run time".to_owned());
@@ -217,7 +219,12 @@ fn check_changes(broker: &Broker, requested: &PropertiesFile) -> Result<(), Stri
         }
     }
     broker.metadata.check_retention_keys(&after)?;
-    local.check_archive_keys().map_err(|why| format!("this change depends on a key of the cluster, so make it with `mqadmin cluster alter`. By the broker's own keys, {why}"))?;
+    local.check_archive_keys().map_err(|why| {
+        format!(
+            "this change depends on a key of the cluster, so make it with `mqadmin cluster alter`. By the broker's own \
+             keys, {why}"
+        )
+    })?;
     after.check_access_address()?;
     after.check_replica_keys()
 }

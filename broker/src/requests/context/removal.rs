@@ -51,8 +51,8 @@ impl Removal {
 
 fn unrecorded_removal_message(topic: &str, cause: &Refusal) -> String {
     format!(
-        "the messages of topic {topic} are removed, but the archive does not know that yet, so a restore or an export would bring them \
-         back. The master tells it as soon as it can. The cause: {}",
+        "the messages of topic {topic} are removed, but the archive does not know that yet, so a restore or an export \
+         would bring them back. The master tells it as soon as it can. The cause: {}",
         cause.remark
     )
 }

@@ -82,7 +82,8 @@ impl AttachmentCheck {
                 Err(error) => {
                     tracing::warn!(
                         set, %error,
-                        "this broker cannot tell whether it lacks a deployed filter: give it an admin account in accessKey and secretKey"
+                        "this broker cannot tell whether it lacks a deployed filter: give it an admin account in \
+                         accessKey and secretKey"
                     );
                     true
                 }

@@ -1,5 +1,5 @@
-//! The main path of a send: plan, store, respond. A connection collects the sends that arrive in one read from its socket, so that
-//! they share one acquisition of the append lock and are answered together.
+//! The main path of a send: plan, store, respond. A connection collects the sends that arrive in one read from its
+//! socket, so that they share one acquisition of the append lock and are answered together.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -88,7 +88,8 @@ async fn wait_for_slaves(broker: &Broker) {
     }
 }
 
-/// Adds the sends that can be stored now to the batch. The others are refused, forwarded to the master, or parked for later.
+/// Adds the sends that can be stored now to the batch. The others are refused, forwarded to the master, or parked for
+/// later.
 fn plan_all<'b: 'q, 'q>(
     requests: &'b [SendRequest],
     mut quotas: QuotaCheck<'q>,

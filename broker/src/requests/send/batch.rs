@@ -75,8 +75,8 @@ impl<'b> Batch<'b> {
         self.plans.push((request, plan));
     }
 
-    /// Adds a send whose message is in the log already. It gets a result as if it had been stored now, so that its answer also waits
-    /// until the message is durable.
+    /// Adds a send whose message is in the log already. It gets a result as if it had been stored now, so that its
+    /// answer also waits until the message is durable.
     pub(super) fn push_already_stored(
         &mut self,
         request: &'b SendRequest,

@@ -296,8 +296,8 @@ impl ClientChange<'_> {
                 return no_master(&format!("it does not answer this slave ({error})"));
             }
             Refusal::error(format!(
-                "The change was passed on to the master, which did not answer ({error}). It may have been made: look at the user, and \
-                 repeat the change if necessary"
+                "The change was passed on to the master, which did not answer ({error}). It may have been made: look \
+                 at the user, and repeat the change if necessary"
             ))
         })?;
         match answer.code {

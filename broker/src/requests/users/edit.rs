@@ -98,8 +98,8 @@ impl Edit<'_> {
             return Ok(());
         }
         Err(format!(
-            "brokers sign as {name}, so changing or deleting that user would stop replication to slaves. First create another Super \
-             user, name it in innerClientAuthenticationCredentials, and restart the brokers one by one"
+            "brokers sign as {name}, so changing or deleting that user would stop replication to slaves. First create \
+             another Super user, name it in innerClientAuthenticationCredentials, and restart the brokers one by one"
         ).into())
     }
 

@@ -370,7 +370,8 @@ impl Preallocator {
                 let mut refusal = refusal_of(error);
                 if is_out_of_space {
                     refusal.reason += &format!(
-                        ". A log file needs {} bytes: free space, or give a new store a smaller mappedFileSizeCommitLog",
+                        ". A log file needs {} bytes: free space, or give a new store a smaller \
+                         mappedFileSizeCommitLog",
                         self.log.file_size()
                     );
                 }

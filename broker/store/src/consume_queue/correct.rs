@@ -91,8 +91,8 @@ impl ConsumeQueue {
         self.writer.lock().generation
     }
 
-    /// Overwrites the entries from `first` on, which lie in one file, unless the queue is no longer of that `generation`. Returns
-    /// whether it did.
+    /// Overwrites the entries from `first` on, which lie in one file, unless the queue is no longer of that
+    /// `generation`. Returns whether it did.
     pub(crate) fn replace(
         &self,
         first: i64,

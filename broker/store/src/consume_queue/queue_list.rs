@@ -138,10 +138,17 @@ impl QueueList {
             self.damaged_count += 1;
             let path = self.path.display();
             if has_entries(JOURNAL_TOPIC, 0) {
-                tracing::error!(%path, "the list of queues is damaged or was edited: its deleted topics are taken from the journal");
+                tracing::error!(
+                    %path,
+                    "the list of queues is damaged or was edited: its deleted topics are taken from the journal"
+                );
                 self.leave_deletions_to_journal();
             } else {
-                tracing::error!(%path, "the list of queues is damaged or was edited, and is used as it is: check that no deleted topic is back");
+                tracing::error!(
+                    %path,
+                    "the list of queues is damaged or was edited, and is used as it is: check that no deleted topic is \
+                     back"
+                );
             }
         }
         Ok(true)
@@ -258,7 +265,8 @@ impl QueueList {
         }
     }
 
-    /// As [`QueueList::set_deleted`], for a deletion that counts only as long as the log has the record that ends at `below`.
+    /// As [`QueueList::set_deleted`], for a deletion that counts only as long as the log has the record that ends at
+    /// `below`.
     pub(super) fn set_deleted_by_record(&mut self, topic: &str, below: i64) {
         let previous_below = self.deleted.read().get(topic).copied().unwrap_or(0);
         self.set_deleted(topic, below);

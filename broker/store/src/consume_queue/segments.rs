@@ -50,8 +50,9 @@ pub(crate) struct Segments {
     shared: Arc<SegmentIo>,
     /// Whether files were created or deleted since the folder was synced.
     folder_dirty: AtomicBool,
-    /// The starts of the files that may be open. Locked while a file is opened or deleted. Otherwise the descriptor of a deleted
-    /// file could stay in the cache, and later writes would go there instead of to a new file with the same name.
+    /// The starts of the files that may be open. Locked while a file is opened or deleted. Otherwise the descriptor of
+    /// a deleted file could stay in the cache, and later writes would go there instead of to a new file with the same
+    /// name.
     opened: Mutex<BTreeSet<i64>>,
 }
 

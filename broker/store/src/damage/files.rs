@@ -24,10 +24,10 @@ const UNREPAIRED: &str = "unrepaired";
 /// The first line of `damaged` while some of its ranges are also in `unrepaired`. It reveals a lost `unrepaired` file.
 const WAITING_MARKER: &str = "waiting\n";
 
-const WRONG_CHECKSUM: &str = "its checksum is wrong. Remove both `damaged` and `unrepaired`, and the broker finds the damage again. If you \
-                         have edited the file, remove its line `sum` instead";
-const INCOMPLETE: &str = "it is missing or incomplete. Remove both `damaged` and `unrepaired`, and the broker finds the damage again. \
-                          If you have edited it, remove the lines `waiting` and `sum` from `damaged` instead";
+const WRONG_CHECKSUM: &str = "its checksum is wrong. Remove both `damaged` and `unrepaired`, and the broker finds the \
+    damage again. If you have edited the file, remove its line `sum` instead";
+const INCOMPLETE: &str = "it is missing or incomplete. Remove both `damaged` and `unrepaired`, and the broker finds \
+    the damage again. If you have edited it, remove the lines `waiting` and `sum` from `damaged` instead";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct DamageFiles {

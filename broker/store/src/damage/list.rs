@@ -234,8 +234,8 @@ impl DamageList {
             return Ok(());
         }
         let reason = format!(
-            "the record at offset {at} is damaged, and the broker asks the other members of its set for a copy. Try again; if \
-             this lasts, run `mqadmin cluster health`"
+            "the record at offset {at} is damaged, and the broker asks the other members of its set for a copy. Try \
+             again; if this lasts, run `mqadmin cluster health`"
         );
         Err(StoreError::io("the log", "read", io::Error::other(reason)))
     }

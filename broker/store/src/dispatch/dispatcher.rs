@@ -456,7 +456,10 @@ impl Dispatcher {
         });
         tailer.set_already_checked(false);
         if let Err(error) = result {
-            tracing::warn!(%error, "held pulls were not notified of new messages; they are answered when their time limit is over");
+            tracing::warn!(
+                %error,
+                "held pulls were not notified of new messages; they are answered when their time limit is over"
+            );
         }
         listener.batch_end();
     }

@@ -158,7 +158,10 @@ impl Indexer {
                 }
                 Err(error) => {
                     if !std::mem::replace(&mut failing, true) {
-                        tracing::error!(%error, "the index cannot be written; queries by key miss newer messages; retrying");
+                        tracing::error!(
+                            %error,
+                            "the index cannot be written; queries by key miss newer messages; retrying"
+                        );
                     }
                     self.dispatcher
                         .progress()

@@ -115,7 +115,10 @@ impl Index {
             // After an unclean stop, the last file's slots on disk are stale, because they were rebuilt only in memory.
             let is_rebuilt = !was_clean_shutdown && at + 1 == files.len();
             if !file.fits_geometry(!is_rebuilt)? {
-                tracing::warn!(path = %file.path().display(), "the index file was made with another maxHashSlotNum: built again from the log");
+                tracing::warn!(
+                    path = %file.path().display(),
+                    "the index file was made with another maxHashSlotNum: built again from the log"
+                );
                 (at..files.len()).try_for_each(|_| self.delete_last())?;
                 break;
             }

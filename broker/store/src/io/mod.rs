@@ -24,9 +24,9 @@ pub use simulated::{Operation, SimulatedDisk};
 use self::open_files::{FileCaches, FileLimit};
 use crate::region::Region;
 
-/// Zeros are usually written in pieces of this size, which fits into the processor's caches. Larger writes would be flushed
-/// faster, but the kernel allocates previously unused memory for them. On a virtual machine such a page costs about 12
-/// µs, against 1 µs for a recently used one.
+/// Zeros are usually written in pieces of this size, which fits into the processor's caches. Larger writes would be
+/// flushed faster, but the kernel allocates previously unused memory for them. On a virtual machine such a page costs
+/// about 12 µs, against 1 µs for a recently used one.
 pub(crate) const ZEROS_LEN: usize = 64 * 1024;
 
 /// `piece_len` is at most [`ZEROS_LEN`].

@@ -250,7 +250,10 @@ impl DiskFile for RealFile {
         }
         static LOGGED: Once = Once::new();
         LOGGED.call_once(|| {
-            tracing::info!("the commit log cannot be read with O_DIRECT here: the scrub checks the disk only for files that are not in the page cache");
+            tracing::info!(
+                "the commit log cannot be read with O_DIRECT here: the scrub checks the disk only for files that are \
+                 not in the page cache"
+            );
         });
         self.read_at(buffer, offset)
     }
@@ -292,7 +295,10 @@ impl DiskFile for RealFile {
         }
         static LOGGED: Once = Once::new();
         LOGGED.call_once(|| {
-            tracing::info!("the commit log's file system may need new blocks for each write: messages are written by system calls, which is a little slower than on ext4 or XFS");
+            tracing::info!(
+                "the commit log's file system may need new blocks for each write: messages are written by system \
+                 calls, which is a little slower than on ext4 or XFS"
+            );
         });
         // Fail if the file system does not support shared mappings at all. On such a file system, the private mapping
         // below would not show what `save` writes to the file.

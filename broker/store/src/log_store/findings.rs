@@ -168,8 +168,8 @@ fn refuse_unreadable_end(scan: &Scan<'_>, lost: &Range<i64>) -> Result<(), Store
     let mut bytes = vec![0; LONGEST_RECORD.min((lost.end - lost.start) as usize)];
     file.read(lost.start, &mut bytes).map(drop).map_err(|error| {
         let remedy = format!(
-            "{error}, in the last messages of the log. Check the disk. To go on without what cannot be read, replace the file by a \
-             copy that `dd bs=4096 conv=noerror,sync` has made"
+            "{error}, in the last messages of the log. Check the disk. To go on without what cannot be read, replace \
+             the file by a copy that `dd bs=4096 conv=noerror,sync` has made"
         );
         StoreError::io(&file.path, "read", io::Error::other(remedy))
     })

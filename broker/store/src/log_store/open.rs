@@ -328,7 +328,8 @@ fn start(
             content.cut = None;
             content.note_shown(high_watermark, log.max_offset());
             if config.role == StoreRole::Master {
-                // A new epoch: the log may have lost messages that slaves still have, and new ones will take their offsets.
+                // A new epoch: the log may have lost messages that slaves still have, and new ones will take their
+                // offsets.
                 let log = (log.min_offset(), log.max_offset());
                 content.begin_next(Beginning::Start, log);
             }
@@ -411,8 +412,8 @@ fn new_gate(config: &StoreConfig) -> Gate {
     gate
 }
 
-/// Makes the log end at `end`: deletes later files, fills the rest of the last file with zeros, and syncs. Returns the remaining
-/// files, and the one that the next messages go to.
+/// Makes the log end at `end`: deletes later files, fills the rest of the last file with zeros, and syncs. Returns the
+/// remaining files, and the one that the next messages go to.
 fn truncate_files(
     disk: &dyn Disk,
     files: &[Arc<LogFile>],

@@ -16,7 +16,8 @@ pub(crate) fn refuse_unfinished_restore(disk: &dyn Disk, root: &Path) -> Result<
             root,
             "open",
             io::Error::other(
-                "`mqadmin restore` has not finished this store: run it again. If it is a standby, run `mqadmin standby promote`",
+                "`mqadmin restore` has not finished this store: run it again. If it is a standby, run `mqadmin standby \
+                 promote`",
             ),
         )),
         false => Ok(()),

@@ -145,7 +145,8 @@ impl Reader {
         offsets.map(checked).collect()
     }
 
-    /// The entry at an offset, corrected if its record disagrees. Filler if the queue has no message there. Waits for the disk.
+    /// The entry at an offset, corrected if its record disagrees. Filler if the queue has no message there. Waits for
+    /// the disk.
     ///
     /// # Errors
     /// When the disk fails, or the right entry is not known yet.

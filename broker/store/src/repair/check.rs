@@ -137,7 +137,8 @@ pub fn repair(store: &Store, part: &DamagedPart, patch: &Patch) -> Result<(), St
 pub fn give_up(store: &Store, part: &DamagedPart) -> Result<(), StoreError> {
     let (damage, log_range) = (store.log_store().damage(), part.log_range());
     tracing::error!(
-        "the log is damaged from offset {} to {}, and no other broker has sent a sound copy: consumers skip the messages there",
+        "the log is damaged from offset {} to {}, and no other broker has sent a sound copy: consumers skip the \
+         messages there",
         log_range.start,
         log_range.end
     );
@@ -168,8 +169,8 @@ pub fn deleted_log_file(store: &Store) -> Option<String> {
     let has_expired = start.get() < store.log_store().checkpoint().log_start();
     (!has_expired).then(|| {
         format!(
-            "{} was deleted, and this broker has its messages at most until it stops. Restart it if another member of its set is in \
-             sync. Otherwise stop the producers, run `mqadmin backup`, and restore that",
+            "{} was deleted, and this broker has its messages at most until it stops. Restart it if another member of \
+             its set is in sync. Otherwise stop the producers, run `mqadmin backup`, and restore that",
             path.display()
         )
     })

@@ -360,8 +360,8 @@ impl Cleaner {
             .is_ok()
     }
 
-    /// Deletes the oldest log files that are expired, and the first `forced_count` files at any age. Returns how many were
-    /// deleted.
+    /// Deletes the oldest log files that are expired, and the first `forced_count` files at any age. Returns how many
+    /// were deleted.
     fn delete_log_files(&self, forced_count: usize) -> usize {
         let mut deleted = 0;
         while deleted < MAX_FILES_PER_ROUND {

@@ -85,7 +85,8 @@ impl Watermarks {
         };
         (limit < NO_LIMIT && percent + WARNING_MARGIN > limit).then(|| {
             format!(
-                "the disk is {percent} % full, and above {limit} % {consequence}: free space, enlarge the disk, or lower fileReservedTime"
+                "the disk is {percent} % full, and above {limit} % {consequence}: free space, enlarge the disk, or \
+                 lower fileReservedTime"
             )
         })
     }

@@ -159,7 +159,8 @@ async fn only_our_own_objects_without_a_sole_copy_are_orphans() {
     broker.stop().await;
 }
 
-/// A broker whose topic T has the messages 0 to 6 in the archive only, each in its own segment and ten hours after the last.
+/// A broker whose topic T has the messages 0 to 6 in the archive only, each in its own segment and ten hours after the
+/// last.
 async fn broker_with_seven_segments(site: &Site) -> Harness {
     let broker = site.broker(&["archiveGraceMillis=86400000"]).await;
     done(&broker, set_topic("T", MONTH)).await;

@@ -108,8 +108,8 @@ async fn clean_until_sent(broker: &Harness, number: i64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn by_default_a_full_disk_refuses_sends_and_loses_nothing() {
     let mut site = Site::new();
-    // Without the default watermark, only the reserve for the journal's next snapshot would refuse sends. That is sized by the last
-    // snapshot with any messages between its records, so it can shrink when the sends stop.
+    // Without the default watermark, only the reserve for the journal's next snapshot would refuse sends. That is sized
+    // by the last snapshot with any messages between its records, so it can shrink when the sends stop.
     let watermarks = [
         "diskSpaceCleanForciblyRatio=50",
         "diskSpaceWarningLevelRatio=90",

@@ -1,5 +1,5 @@
-//! A plain TCP connection to a broker, for tests that control single frames, their order, or when the connection closes. Also has
-//! builders for the requests of these tests, and checks for the answers.
+//! A plain TCP connection to a broker, for tests that control single frames, their order, or when the connection
+//! closes. Also has builders for the requests of these tests, and checks for the answers.
 
 use std::net::SocketAddr;
 use std::time::Duration;

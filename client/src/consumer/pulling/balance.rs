@@ -91,7 +91,11 @@ async fn allocate_queues(
     let ids = member_ids(membership, topic, &route).await?;
     let own_id = &core.client_id;
     if ids.iter().filter(|id| *id == own_id).count() > 1 {
-        tracing::warn!(group, client_id = %own_id, "this client id is listed twice: by an old connection that the broker still considers open, or by another client, which must have an instance name of its own");
+        tracing::warn!(
+            group, client_id = %own_id,
+            "this client id is listed twice: by an old connection that the broker still considers open, or by another \
+             client, which must have an instance name of its own"
+        );
     }
     let share = catch_panic("the allocation", || {
         settings.allocation.allocate(own_id, &route.readable, &ids)

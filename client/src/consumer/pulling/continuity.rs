@@ -107,7 +107,10 @@ impl Continuity {
             // After any other refusal, treat the connection as verified. The search may need the broker's archive, and
             // an unavailable archive must not block reading new messages.
             Err(error @ (Error::Refused { .. } | Error::BadAnswer { .. })) => {
-                tracing::warn!(%queue, group, %error, "cannot check whether the broker has lost messages; the queue keeps its offset");
+                tracing::warn!(
+                    %queue, group, %error,
+                    "cannot check whether the broker has lost messages; the queue keeps its offset"
+                );
             }
             other => return other,
         }

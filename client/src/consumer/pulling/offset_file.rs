@@ -203,7 +203,8 @@ fn claim(folder: &Path, instance: Option<&str>) -> io::Result<(PathBuf, File)> {
         // Warn only once.
         if number == 2 {
             tracing::warn!(
-                "several broadcast members without a name share {}, and may swap their offsets when they restart; name each with ClientBuilder::instance",
+                "several broadcast members without a name share {}, and may swap their offsets when they restart; name \
+                 each with ClientBuilder::instance",
                 folder.display()
             );
         }

@@ -258,7 +258,10 @@ impl QueueRunner {
         slot.owned.send_replace(None);
         self.changed.notify_one();
         if !queue.tasks.is_empty() {
-            tracing::warn!(queue = %slot.queue, "a handler blocks its thread and cannot be cancelled; the queue stays locked until it ends");
+            tracing::warn!(
+                queue = %slot.queue,
+                "a handler blocks its thread and cannot be cancelled; the queue stays locked until it ends"
+            );
             // Let a stop finish without waiting for that handler.
             tokens.handing_over = None;
             queue.tasks.wait().await;
@@ -292,7 +295,10 @@ impl QueueRunner {
                 () = self.drain(queue) => {}
                 () = self.drain_timeout(slot) => if queue.has_in_flight() {
                     let time = self.membership.settings.drain();
-                    tracing::warn!(queue = %slot.queue, group, "messages are still being processed after the drain time of {time:?}; they are delivered again");
+                    tracing::warn!(
+                        queue = %slot.queue, group,
+                        "messages are still being processed after the drain time of {time:?}; they are delivered again"
+                    );
                 }
             }
         };

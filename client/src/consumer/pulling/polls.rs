@@ -51,7 +51,8 @@ impl PollState {
     fn redeliver(&self, batches: Vec<Batch>) {
         tracing::warn!(
             group = self.assignment.membership().group,
-            "a clone of the consumer was dropped before its next poll or commit, so its messages are delivered again; keep one clone for each worker"
+            "a clone of the consumer was dropped before its next poll or commit, so its messages are delivered again; \
+             keep one clone for each worker"
         );
         for batch in batches {
             batch.queue.put_back(batch.messages);

@@ -274,7 +274,10 @@ impl AssignedQueue {
         }) {
             return;
         }
-        tracing::warn!(queue = %self.queue, group, from, to, "the broker's queue has changed; consumption continues at another offset");
+        tracing::warn!(
+            queue = %self.queue, group, from, to,
+            "the broker's queue has changed; consumption continues at another offset"
+        );
         health.emit(ConsumerEvent::OffsetMoved {
             queue: (*self.queue).clone(),
             from,

@@ -253,7 +253,8 @@ impl Settler {
     }
 }
 
-/// Whether the answer to a `VisibilityChange` lacks the delivery time of a new receipt, because the message will not come again.
+/// Whether the answer to a `VisibilityChange` lacks the delivery time of a new receipt, because the message will not
+/// come again.
 fn has_ended_message(answer: &Command) -> bool {
     answer
         .header()

@@ -154,7 +154,9 @@ fn the_first_file_with_a_key_counts_and_white_lists_join() {
     fs::write(folder.path().join("plain_acl.yml"), FILE).unwrap();
     fs::write(
         more.join("a.yaml"),
-        "globalWhiteRemoteAddresses: ['::9']\naccounts:\n- {accessKey: exampleUser, secretKey: otherSecret}\n- {accessKey: secondUser, secretKey: secondSecret, defaultTopicPerm: PUB}",
+        "globalWhiteRemoteAddresses: ['::9']\n\
+         accounts:\n- {accessKey: exampleUser, secretKey: otherSecret}\n\
+         - {accessKey: secondUser, secretKey: secondSecret, defaultTopicPerm: PUB}",
     )
     .unwrap();
     fs::write(more.join("a.txt"), "no yaml: [").unwrap();
@@ -564,7 +566,9 @@ proptest! {
     }
 
     #[test]
-    fn any_file_is_read_or_refused(text in "((accounts|accessKey|secretKey|topicPerms|globalWhiteRemoteAddresses|- |  |: |a=PUB|longEnough|\\[|\\]|\\{|&a|\\*a|\n)){0,20}") {
+    fn any_file_is_read_or_refused(text in "((accounts|accessKey|secretKey|topicPerms|globalWhiteRemoteAddresses|- |  \
+        |: |a=PUB|longEnough|\\[|\\]|\\{|&a|\\*a|\n\
+        )){0,20}") {
         let _ = file::RawAclFile::parse(text.as_bytes());
         let _ = file::EditableAclFile::parse(text.as_bytes());
     }

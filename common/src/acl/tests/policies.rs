@@ -122,8 +122,8 @@ fn every_account_means_the_same_before_and_after_its_migration() {
     let mut file = "accounts:\n".to_owned();
     for (default, listed) in &pairs {
         file.push_str(&format!(
-            "- {{accessKey: {default}-{listed}, secretKey: a-secret, defaultTopicPerm: {default}, defaultGroupPerm: {default}, \
-             topicPerms: [T={listed}, 'O*={listed}', '%DLQ%Other={listed}'], groupPerms: [G={listed}]}}\n"
+            "- {{accessKey: {default}-{listed}, secretKey: a-secret, defaultTopicPerm: {default}, defaultGroupPerm: \
+             {default}, topicPerms: [T={listed}, 'O*={listed}', '%DLQ%Other={listed}'], groupPerms: [G={listed}]}}\n"
         ));
     }
     let acl = acl(&file);

@@ -25,9 +25,9 @@ pub fn init(_arguments: TokenStream, function: TokenStream) -> TokenStream {
     export(function, "init", "NAME().map(|()| false)", "")
 }
 
-/// Returns `function`, followed by a WebAssembly export called `export` and by the source text `extra_items`. The export
-/// evaluates `call`, in which `NAME` stands for the function. It returns 1 for true, 0 for false, and a negative number
-/// for an error.
+/// Returns `function`, followed by a WebAssembly export called `export` and by the source text `extra_items`. The
+/// export evaluates `call`, in which `NAME` stands for the function. It returns 1 for true, 0 for false, and a negative
+/// number for an error.
 fn export(function: TokenStream, export: &str, call: &str, extra_items: &str) -> TokenStream {
     let mut names = function
         .clone()

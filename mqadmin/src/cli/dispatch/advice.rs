@@ -11,7 +11,8 @@ use crate::commands::nouns::Noun;
 use crate::failure::Failure;
 
 const TOOL: &str = "mqadmin ";
-const SOURCES: &str = "src broker/src broker/store/src client/src common/src filtersrv/src mqadmin/src namesrv/src proxy/src conf";
+const SOURCES: &str = "src broker/src broker/store/src client/src common/src filtersrv/src mqadmin/src namesrv/src \
+    proxy/src conf";
 const GUIDES: &str = "README.md README.zh-CN.md docs/start docs/concepts docs/develop docs/operate";
 const OTHER_PAGES: &str =
     "docs broker/README.md client/README.md filtersrv/README.md mqadmin/README.md proxy/README.md";

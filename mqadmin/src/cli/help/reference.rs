@@ -133,7 +133,9 @@ fn page() -> String {
             documented_as_verbs.push(spec.name);
         }
     }
-    page.push_str("\n## Flat commands\n\nA name that links to a verb is another name for it, whose options `mqadmin help NAME` lists.\n\n| family | commands |\n|---|---|\n");
+    page.push_str("\n## Flat commands\n\nA name that links to a verb is another name for it, whose options `mqadmin \
+                   help NAME` lists.\n\n| family | commands |\n\
+                   |---|---|\n");
     // A flat command that is merely another name of a verb links to that verb, and gets no section of its own.
     let aliased_verb = |spec: &CommandSpec| {
         verb_for(spec.name).filter(|_| documented_as_verbs.contains(&spec.name))

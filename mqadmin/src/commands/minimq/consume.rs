@@ -268,7 +268,8 @@ async fn pause_at_retry(consumer: &PullConsumer, retry: &Delivery) -> Result<(),
     consumer.pause(std::slice::from_ref(retry.queue()))?;
     consumer.seek(retry.queue(), retry.queue_offset()).await?;
     warn(&format!(
-        "mqadmin: warning: the group's retries at {} wait behind a message of topic {} that this command does not select",
+        "mqadmin: warning: the group's retries at {} wait behind a message of topic {} that this command does not \
+         select",
         retry.queue().broker_name,
         retry.topic()
     ));
@@ -321,8 +322,8 @@ async fn consume_as_group(
     let failing = Vec::from_iter(failing.map(|(queue, error)| {
         format!("queue {} of {}: {error}", queue.queue_id, queue.broker_name)
     }));
-    // The consumer retries refusals without returning them from `poll`, so a forbidden topic or a fenced site would look
-    // empty. If nothing was written, look for such an error in the consumer's status.
+    // The consumer retries refusals without returning them from `poll`, so a forbidden topic or a fenced site would
+    // look empty. If nothing was written, look for such an error in the consumer's status.
     let mut errors = consumer
         .status()
         .problems

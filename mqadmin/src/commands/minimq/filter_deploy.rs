@@ -525,7 +525,8 @@ pub(crate) fn attachments_table(rows: &[Attachment]) -> Report {
     });
     let blocking = blocking.map(|row| {
         format!(
-            "The filter for {} has failed on a message, and a queue waits at such a message. `mqadmin cluster health` says whether one still does.",
+            "The filter for {} has failed on a message, and a queue waits at such a message. `mqadmin cluster health` \
+             says whether one still does.",
             row.totals.attachment.topic
         )
     });

@@ -146,7 +146,8 @@ impl Template {
                 build_commands: vec![
                     "go test".into(),
                     format!(
-                        "GOOS=wasip1 GOARCH=wasm go build -buildmode=c-shared -buildvcs=false -ldflags=-s -o {module_path}"
+                        "GOOS=wasip1 GOARCH=wasm go build -buildmode=c-shared -buildvcs=false -ldflags=-s -o \
+                         {module_path}"
                     ),
                 ],
                 module_path,

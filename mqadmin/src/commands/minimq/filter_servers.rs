@@ -18,8 +18,9 @@ use crate::queries::body_text::json_of;
 use crate::queries::overview::{filter_servers, size};
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
-const UNAFFECTED_CONSUMERS_NOTE: &str = "This does not affect consumers that upload a filter, which keep their own, or those that subscribe without one. \
-                          To filter for all members of the group, use `mqadmin filter deploy` and `filter attach`.";
+const UNAFFECTED_CONSUMERS_NOTE: &str = "This does not affect consumers that upload a filter, which keep their own, or \
+    those that subscribe without one. To filter for all members of the group, use `mqadmin filter deploy` and `filter \
+    attach`.";
 
 /// The state of an attached filter that has had no message lately.
 const IDLE: &str = "idle";

@@ -313,7 +313,8 @@ impl FilterTestArgs {
         if self.bodies {
             // Reject pretty-printed JSON: some of its lines would fail, and others would count as bodies.
             if matches!(line.trim_ascii(), b"{" | b"[") {
-                return Err("a body must be on one line: `jq -c .` joins its lines, and `jq -c '.[]'` splits a list of bodies".to_owned());
+                return Err("a body must be on one line: `jq -c .` joins its lines, and `jq -c '.[]'` splits a list of \
+                            bodies".to_owned());
             }
             return Ok(MessageSpec {
                 body: line.to_vec(),
@@ -406,7 +407,8 @@ async fn test(cx: &Context, args: &FilterTestArgs) -> Outcome {
         }
         (None, None) => {
             return Err(Failure::Usage(
-                "give messages with -t TOPIC or -f FILE (one JSON object a line, as `mqadmin topic consume --each json` writes)".to_owned(),
+                "give messages with -t TOPIC or -f FILE (one JSON object a line, as `mqadmin topic consume --each \
+                 json` writes)".to_owned(),
             ));
         }
     }

@@ -164,7 +164,8 @@ async fn list_accounts(cx: &Context, args: &MastersArgs) -> Outcome {
     let (answers, failures) = match result {
         Err(Failure::Client(error)) if is_unsupported_request(&error) => {
             return Err(Failure::Refused(format!(
-                "{}: only RocketMQ brokers of 4.6.0 to 4.9.7 give their accounts away; others keep them to their file (`mqadmin clusterAclConfigVersion` shows where)",
+                "{}: only RocketMQ brokers of 4.6.0 to 4.9.7 give their accounts away; others keep them to their file \
+                 (`mqadmin clusterAclConfigVersion` shows where)",
                 Failure::from(error).describe()
             )));
         }

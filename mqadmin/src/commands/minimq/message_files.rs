@@ -165,7 +165,8 @@ impl MessageSpec {
                 known if IGNORED_FIELDS.contains(&known) => {}
                 _ => {
                     return Err(format!(
-                        "there is no field {field}; a message has body or bodyHex, and may have tags, keys, properties, flag, topic"
+                        "there is no field {field}; a message has body or bodyHex, and may have tags, keys, \
+                         properties, flag, topic"
                     ));
                 }
             }

@@ -29,7 +29,10 @@ pub(super) fn check_entries(
             ));
         }
         if topic.order {
-            warnings.insert(format!("topic {name} is ordered, but an export lacks the order configuration: set it with `mqadmin updateOrderConf`"));
+            warnings.insert(format!(
+                "topic {name} is ordered, but an export lacks the order configuration: set it with `mqadmin \
+                 updateOrderConf`"
+            ));
         }
         let parsed = json_of(topic);
         check_round_trip(&file["topicConfigTable"][name], &parsed, &mut warnings)

@@ -346,7 +346,8 @@ async fn verify(cx: &Context, args: &ArchivesArgs) -> Outcome {
         }
         if !faults.is_empty() {
             report = report.with_failure(format!(
-                "the archive of {addr} has {}: put the objects back from a copy, or give their messages up: delete them, and run `mqadmin archive adopt`",
+                "the archive of {addr} has {}: put the objects back from a copy, or give their messages up: delete \
+                 them, and run `mqadmin archive adopt`",
                 text::count(faults.len(), "fault")
             ));
         }
@@ -376,7 +377,8 @@ async fn adopt(cx: &Context, args: &MasterArgs) -> Outcome {
         "skippedTopics": adopted.skipped_topics,
     });
     let skipped = adopted.skipped_topics.iter().map(|topic| {
-        format!("the segments of topic {topic} are left as orphans: to read them, create it with its reserve.time and repeat this command")
+        format!("the segments of topic {topic} are left as orphans: to read them, create it with its reserve.time and \
+                 repeat this command")
     });
     let line = format!(
         "{addr} owns its archive: {} added, {} no longer there",
@@ -390,7 +392,8 @@ async fn adopt(cx: &Context, args: &MasterArgs) -> Outcome {
         )
     });
     let abandoned = (adopted.abandoned > 0).then(|| {
-        format!("left out {} of the former owner: to get them, stop the broker before producers send, and run `mqbroker --restore-archive`", text::count(adopted.abandoned, "later segment"))
+        format!("left out {} of the former owner: to get them, stop the broker before producers send, and run \
+                 `mqbroker --restore-archive`", text::count(adopted.abandoned, "later segment"))
     });
     Ok(Report::new(json)
         .line(line)

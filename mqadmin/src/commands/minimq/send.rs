@@ -37,7 +37,8 @@ const INTERRUPTED: &str = "a signal came before the end of the input";
 pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "send",
     about: "Send messages from arguments, files or standard input",
-    example: "send Orders first second\n  mqadmin send Orders --file orders.jsonl --each json\n  mqadmin send Trial --count 100000",
+    example: "send Orders first second\n  mqadmin send Orders --file orders.jsonl --each json\n  mqadmin send Trial \
+              --count 100000",
     confirmation: None,
     run: &Run::of(send),
 }];
@@ -49,11 +50,12 @@ struct SendArgs {
     /// One message with this body
     #[arg(short = 'p', long)]
     body: Option<FreeText>,
-    /// Reads this file (-: standard input). Without it, each argument after the topic is a message; without arguments, reads standard
-    /// input
+    /// Reads this file (-: standard input). Without it, each argument after the topic is a message; without arguments,
+    /// reads standard input
     #[arg(short, long)]
     file: Option<String>,
-    /// What a message is: line, json (as consume writes; keeps queues, order, ids and born times), or file [default: line]
+    /// What a message is: line, json (as consume writes; keeps queues, order, ids and born times), or file [default:
+    /// line]
     #[arg(long, value_parser = variant::<Framing>)]
     each: Option<Framing>,
     #[command(flatten)]
@@ -64,7 +66,8 @@ struct SendArgs {
     /// The queue, with -b
     #[arg(short = 'i', long = "qid", value_parser = integer::<i32>)]
     queue_id: Option<i32>,
-    /// Sends this many messages, --parallel at a time, and shows their rate and latency. Repeats the given bodies, or makes one
+    /// Sends this many messages, --parallel at a time, and shows their rate and latency. Repeats the given bodies, or
+    /// makes one
     #[arg(long, conflicts_with_all = ["file", "each"], value_parser = within(1..=u32::MAX as usize))]
     count: Option<usize>,
     /// With --count: the bytes of the body that it makes [default: 1024]
@@ -101,7 +104,10 @@ fn message_source(args: &SendArgs) -> Result<Source, Failure> {
         ));
     }
     if args.each.is_some() {
-        return Err(Failure::Usage("--each has no effect on messages that are given as words: to read a file, put --file before its name".to_owned()));
+        return Err(Failure::Usage(
+            "--each has no effect on messages that are given as words: to read a file, put --file before its name"
+                .to_owned(),
+        ));
     }
     Ok(Source::Arguments {
         count: args.count.unwrap_or(words.len()),
@@ -230,7 +236,8 @@ async fn check_dedup_window(cx: &Context, topic: &str) -> Result<(), Failure> {
     };
     if topic_lacks_setting(cx, topic, has_window).await {
         return Err(Failure::Usage(format!(
-            "--dedup-id needs a topic with {WINDOW_ATTRIBUTE}: set it with `mqadmin topic alter {topic} --set {WINDOW_ATTRIBUTE}=120`, or with `topic create` if the topic is new"
+            "--dedup-id needs a topic with {WINDOW_ATTRIBUTE}: set it with `mqadmin topic alter {topic} --set \
+             {WINDOW_ATTRIBUTE}=120`, or with `topic create` if the topic is new"
         )));
     }
     Ok(())
@@ -262,7 +269,8 @@ async fn check_priority_topic(cx: &Context, topic: &str) -> Result<(), Failure> 
         return Ok(());
     }
     Err(Failure::Usage(format!(
-        "--priority has no effect on the order of delivery in {topic}: run `mqadmin topic alter {topic} --set message.type=PRIORITY`, or `topic create` if the topic is new"
+        "--priority has no effect on the order of delivery in {topic}: run `mqadmin topic alter {topic} --set \
+         message.type=PRIORITY`, or `topic create` if the topic is new"
     )))
 }
 
@@ -319,12 +327,14 @@ async fn send(cx: &Context, args: &SendArgs) -> Outcome {
         && dialect::is_plain_mode()
     {
         report = report.line(format!(
-            "--delay {level} is a delay level, which `timer list` does not show. For a length of time, add a unit, as in --delay {level}s."
+            "--delay {level} is a delay level, which `timer list` does not show. For a length of time, add a unit, as \
+             in --delay {level}s."
         ));
     }
     if has_created_topic {
         let notice = format!(
-            "topic {topic} did not exist, and was created. If the name is wrong, `mqadmin topic delete {topic}` removes it"
+            "topic {topic} did not exist, and was created. If the name is wrong, `mqadmin topic delete {topic}` \
+             removes it"
         );
         // Some scripts take any text on standard error for a failure.
         let notice = std::io::stderr().is_terminal().then_some(notice);

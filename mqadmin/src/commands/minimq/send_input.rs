@@ -146,7 +146,8 @@ impl Input {
         while let Some((message, origin)) = messages.next().transpose()? {
             if self.envelope.dedup_id.is_some() && messages.next().transpose()?.is_some() {
                 return Err(Failure::Usage(format!(
-                    "--dedup-id is for one message, as all others would be its repeats: with --each json, give each the property {DEDUP_ID}"
+                    "--dedup-id is for one message, as all others would be its repeats: with --each json, give each \
+                     the property {DEDUP_ID}"
                 )));
             }
             if sender
@@ -223,9 +224,9 @@ fn refuse_multiline_json(
                 .is_none_or(|error| error.is_eof())
         {
             return Some(Err(Failure::Usage(format!(
-                "line {number} begins JSON that spans several lines, and each line would become a message. For one message, add \
-                 --each file. For one message per value, pipe the input through `jq -c .`, or a list through `jq -c '.[]'`. \
-                 To send the lines as they are, add --each line"
+                "line {number} begins JSON that spans several lines, and each line would become a message. For one \
+                 message, add --each file. For one message per value, pipe the input through `jq -c .`, or a list \
+                 through `jq -c '.[]'`. To send the lines as they are, add --each line"
             ))));
         }
         Some(read)

@@ -187,7 +187,8 @@ fn verify(store: &Store) -> Outcome {
         .filter(|flushed| *flushed > end)
     {
         out = out.line(format!(
-            "the broker had written its log up to {flushed}. A copy of a running store lacks the rest; any other store has lost it"
+            "the broker had written its log up to {flushed}. A copy of a running store lacks the rest; any other store \
+             has lost it"
         ));
     }
     if needs_recovery {
@@ -209,7 +210,8 @@ fn verify(store: &Store) -> Outcome {
     });
     if other_findings.is_empty() && may_affect_journal {
         out = out.line(
-            "a broker can start with this store: its journal needs none of the damaged parts. They stay until retention deletes their files",
+            "a broker can start with this store: its journal needs none of the damaged parts. They stay until \
+             retention deletes their files",
         );
     }
     Ok(out.with_failure(text::count(damage_total, "finding")))

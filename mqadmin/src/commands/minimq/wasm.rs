@@ -164,7 +164,8 @@ mod engine {
             _group: &str,
         ) -> Result<Self, Failure> {
             Err(Failure::Refused(format!(
-                "{path}: this mqadmin was built without its feature `filters`, which compiles modules; build it with default features"
+                "{path}: this mqadmin was built without its feature `filters`, which compiles modules; build it with \
+                 default features"
             )))
         }
 

@@ -75,7 +75,8 @@ pub(super) async fn describe(
 
 pub(super) async fn alter_broker(cx: &Context, target: &Target, settings: &[Setting]) -> Outcome {
     let report = alter_locally(cx, target, settings).await?;
-    Ok(report.line("This change is local: the members that are not named above, a replacement and a restored store do not get it. With a catalog, `mqadmin cluster alter` covers them."))
+    Ok(report.line("This change is local: the members that are not named above, a replacement and a restored store do \
+                    not get it. With a catalog, `mqadmin cluster alter` covers them."))
 }
 
 /// Changes keys through the catalog if all brokers support that. Otherwise changes them locally at each broker, and
@@ -102,7 +103,8 @@ pub(super) async fn alter_cluster(
         )));
     }
     let report = alter_locally(cx, target, settings).await?;
-    Ok(report.line(format!("Only these brokers have the change. New members and restored stores do not get it, because {why_not_catalog}.")))
+    Ok(report.line(format!("Only these brokers have the change. New members and restored stores do not get it, because \
+        {why_not_catalog}.")))
 }
 
 /// The address of a running broker whose release does not apply broker keys from the catalog.
@@ -227,7 +229,9 @@ async fn alter_locally(cx: &Context, target: &Target, settings: &[Setting]) -> O
             .overridden_at_start
         {
             if settings.iter().any(|setting| setting.key == key) {
-                report = report.line(format!("A restart of {addr} undoes this change of {key}, unless you remove the key from its {origin}."));
+                report = report.line(format!(
+                    "A restart of {addr} undoes this change of {key}, unless you remove the key from its {origin}."
+                ));
             }
         }
     }

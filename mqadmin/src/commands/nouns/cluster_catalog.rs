@@ -151,7 +151,9 @@ async fn read_candidate(cx: &Context, set: &str) -> Result<Candidate, Failure> {
     let mut members = cx.list_brokers(None).await?;
     members.retain(|member| member.broker_name == set);
     Candidate::read(cx, &members).await?.ok_or_else(|| {
-        Failure::NotFound(format!("no master of {set} is registered: start it first. `mqadmin cluster status` shows the sets"))
+        Failure::NotFound(format!(
+            "no master of {set} is registered: start it first. `mqadmin cluster status` shows the sets"
+        ))
     })
 }
 
@@ -201,22 +203,29 @@ async fn status(cx: &Context, args: &ClusterArgs) -> Outcome {
         "bytes": version.map(|_| status.bytes),
     }));
     let report = match (version, failure) {
-        (Some(Version { id, revision , .. }), _) => report.line(format!(
+        (Some(Version { id, revision, .. }), _) => report.line(format!(
             "catalog {id} of {cluster}: revision {revision}, {}, {} of {}",
             text::count_as(status.entries, "entry", "entries"),
             text::size(status.bytes.unsigned_abs()),
             text::size(MAX_CATALOG_BYTES as u64)
         )),
-        (None, Some(refusal)) => report.with_failure(format!("the catalog could not be read: {refusal}")),
+        (None, Some(refusal)) => {
+            report.with_failure(format!("the catalog could not be read: {refusal}"))
+        }
         // The name servers have no catalog, but a set has a copy of one.
         (None, None) if sets.iter().any(|set| set.revision().is_some()) => {
-            report.with_failure(format!("the name servers have lost the catalog of {cluster}: `mqadmin cluster init` rebuilds it"))
+            report.with_failure(format!(
+                "the name servers have lost the catalog of {cluster}: `mqadmin cluster init` rebuilds it"
+            ))
         }
-        (None, None) => report.line(format!("{cluster} has no catalog: `mqadmin cluster init` makes one")),
+        (None, None) => report.line(format!(
+            "{cluster} has no catalog: `mqadmin cluster init` makes one"
+        )),
     };
     let has_lost_changes = version.is_some() && sets.iter().any(SetStatus::has_lost_catalog);
     let report = report.with_failures(has_lost_changes.then(|| {
-        format!("the name servers have lost the latest changes of {cluster}: `mqadmin cluster init` rebuilds the catalog")
+        format!("the name servers have lost the latest changes of {cluster}: `mqadmin cluster init` rebuilds the \
+                 catalog")
     }));
     let lags = BTreeMap::from_iter(
         sets.iter()
@@ -233,7 +242,8 @@ async fn status(cx: &Context, args: &ClusterArgs) -> Outcome {
     Ok(report.section("sets", Report::default().columns(&sets, SET_COLUMNS)))
 }
 
-/// Does what `mqadmin cluster init` does, and returns its warnings. They name the sets that need `mqadmin cluster join`.
+/// Does what `mqadmin cluster init` does, and returns its warnings. They name the sets that need
+/// `mqadmin cluster join`.
 ///
 /// # Errors
 /// Returns the reason why the catalog could not be created.

@@ -58,7 +58,8 @@ struct Owner {
 struct SetArgs {
     #[command(flatten)]
     owner: Owner,
-    /// QUOTA=N per second: send.rate and send.bytes for topics and users, consume.rate for groups and users. log.bytes=N limits the size of a topic
+    /// QUOTA=N per second: send.rate and send.bytes for topics and users, consume.rate for groups and users.
+    /// log.bytes=N limits the size of a topic
     #[arg(required = true)]
     limits: Vec<Setting>,
 }

@@ -79,7 +79,8 @@ impl SetArgs {
     async fn begin_session<'c>(&'c self, cx: &'c Context) -> Result<Session<'c>, Failure> {
         if self.scaling.without.contains(&self.set) {
             return Err(Failure::Usage(format!(
-                "--without is for other sets: if this one is lost for good, run `mqadmin broker retire {} --abandon all`",
+                "--without is for other sets: if this one is lost for good, run `mqadmin broker retire {} --abandon \
+                 all`",
                 self.set
             )));
         }

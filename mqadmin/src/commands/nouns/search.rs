@@ -91,7 +91,8 @@ async fn search(cx: &Context, args: &SearchArgs) -> Outcome {
             cx.form,
         )),
         None => {
-            let warning = "timed messages, retries and dead letters could not be searched: see `mqadmin timer list` and `mqadmin dlq list`";
+            let warning = "timed messages, retries and dead letters could not be searched: see `mqadmin timer list` \
+                           and `mqadmin dlq list`";
             let report = search_queues(cx, args, topic, key).await?;
             Ok(report.with_warnings(cx.is_on_terminal().then(|| warning.to_owned())))
         }

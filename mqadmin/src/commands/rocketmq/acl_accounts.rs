@@ -125,7 +125,8 @@ fn describe(account: &PlainAccessConfig) -> String {
     let text = |value: &Option<String>| value.clone().unwrap_or_default();
     let list = |values: &Option<Vec<String>>| values.clone().unwrap_or_default().join(",");
     format!(
-        "PlainAccessConfig [accessKey={}, whiteRemoteAddress={}, defaultTopicPerm={}, defaultGroupPerm={}, topicPerms=[{}], groupPerms=[{}], admin={}]",
+        "PlainAccessConfig [accessKey={}, whiteRemoteAddress={}, defaultTopicPerm={}, defaultGroupPerm={}, \
+         topicPerms=[{}], groupPerms=[{}], admin={}]",
         text(&account.access_key),
         text(&account.white_remote_address),
         text(&account.default_topic_perm),

@@ -405,8 +405,8 @@ fn address_warning(addr: &str, key: &str, value: &str) -> Option<String> {
     let undo = format!("To undo this: mqadmin broker alter {addr} --set {key}=");
     match key {
         "listenPort" if value != port => Some(format!(
-            "routes name port {value} at once, but the broker listens on its old port until it is restarted. Until then, clients \
-             reach it only if the new port is forwarded. {undo}{port}"
+            "routes name port {value} at once, but the broker listens on its old port until it is restarted. Until \
+             then, clients reach it only if the new port is forwarded. {undo}{port}"
         )),
         "brokerIP1" if value != host => Some(format!(
             "routes name {value} at once, so clients must be able to reach the broker there. {undo}{host}"
@@ -451,7 +451,8 @@ async fn change_write_permission(cx: &Context, args: &WritePermArgs, add: bool) 
     }
     if !add {
         cx.reach.warn(format!(
-        "this does not last: producers return when a topic of {broker} changes, its master changes or restarts, or a name server restarts. `mqadmin broker drain {broker}` lasts"
+        "this does not last: producers return when a topic of {broker} changes, its master changes or restarts, or a \
+         name server restarts. `mqadmin broker drain {broker}` lasts"
     ));
     }
     let json: Vec<_> = answers

@@ -96,7 +96,8 @@ pub(crate) async fn set_mode_at(
     .await?;
     Ok(Report::new(json!({ "topic": topic, "group": group, "mode": mode, "brokers": changed_brokers }))
         .lines(changed_brokers.iter().map(|addr| dialect::success_message("set consume mode", addr)))
-        .line("Java consumers 5.x with setClientRebalance(false) follow at their next rebalance. Other consumers choose in their code.")
+        .line("Java consumers 5.x with setClientRebalance(false) follow at their next rebalance. Other consumers \
+               choose in their code.")
         .with_failures(failures))
 }
 

@@ -81,7 +81,8 @@ async fn entries(cx: &Context, args: &QueryCqArgs) -> Outcome {
             .line(&*separator)
             .line(format!("idx: {}", index + position as i64))
             .line(format!(
-                "ConsumeQueueData{{physicOffset={}, physicSize={}, tagsCode={}, extendDataJson='{}', bitMap='{}', eval={}, msg='{}'}}",
+                "ConsumeQueueData{{physicOffset={}, physicSize={}, tagsCode={}, extendDataJson='{}', bitMap='{}', \
+                 eval={}, msg='{}'}}",
                 entry.physic_offset,
                 entry.physic_size,
                 entry.tags_code,

@@ -199,7 +199,8 @@ pub(crate) async fn elect(cx: &Context, args: &ElectMasterArgs) -> Outcome {
             "{old}, master before, has handed over and becomes its slave."
         )),
         Some(old) => Some(format!(
-            "{old}, master before, becomes its slave when it comes back. If it is RocketMQ, do not start it as a master again."
+            "{old}, master before, becomes its slave when it comes back. If it is RocketMQ, do not start it as a \
+             master again."
         )),
     };
     Ok(report(&addr, &elected)
@@ -265,8 +266,8 @@ async fn wait_for_new_master(
         return Ok((addr, elected));
     }
     Err(Failure::Refused(format!(
-        "no other broker is master of {name} after {ELECTION_TIMEOUT:?}; see mqadmin broker elections -b {name}, and the log of the name \
-         server {leader}"
+        "no other broker is master of {name} after {ELECTION_TIMEOUT:?}; see mqadmin broker elections -b {name}, and \
+         the log of the name server {leader}"
     )))
 }
 

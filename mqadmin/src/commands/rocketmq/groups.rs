@@ -78,7 +78,9 @@ fn describe(group: &FullGroup) -> String {
         .map(|(key, value)| format!(", {key}={value}"))
         .collect();
     format!(
-        "SubscriptionGroupConfig [groupName={}, consumeEnable={}, consumeFromMinEnable={}, consumeBroadcastEnable={}, retryQueueNums={}, retryMaxTimes={}, brokerId={}, whichBrokerWhenConsumeSlowly={}, notifyConsumerIdsChangedEnable={}{extras}]",
+        "SubscriptionGroupConfig [groupName={}, consumeEnable={}, consumeFromMinEnable={}, consumeBroadcastEnable={}, \
+         retryQueueNums={}, retryMaxTimes={}, brokerId={}, whichBrokerWhenConsumeSlowly={}, \
+         notifyConsumerIdsChangedEnable={}{extras}]",
         group.group_name,
         group.consume_enable,
         group.consume_from_min_enable,

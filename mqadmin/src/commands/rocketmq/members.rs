@@ -190,7 +190,8 @@ async fn producers(cx: &Context, args: &ProducerArgs) -> Outcome {
         }
         lines.extend(members.iter().map(|m| {
             format!(
-                "producer group ({group}) instance : clientId={},remoteIP={}, language={}, version={}, lastUpdateTimestamp={}",
+                "producer group ({group}) instance : clientId={},remoteIP={}, language={}, version={}, \
+                 lastUpdateTimestamp={}",
                 m.client_id,
                 m.remote_ip,
                 m.language.as_deref().unwrap_or_default(),

@@ -389,7 +389,8 @@ async fn send_again(cx: &Context, message: &Delivery) -> Outcome {
     let receipt = producer.send(copy).await?;
     producer.shutdown().await;
     let line = format!(
-        "prepare resend msg. originalMsgId={id} SendResult [sendStatus={}, msgId={}, offsetMsgId={}, messageQueue={}, queueOffset={}]",
+        "prepare resend msg. originalMsgId={id} SendResult [sendStatus={}, msgId={}, offsetMsgId={}, messageQueue={}, \
+         queueOffset={}]",
         status_name(receipt.status),
         receipt.id,
         receipt.offset_id,
@@ -421,7 +422,8 @@ async fn find_by_any_id(
     };
     if topics.len() > MAX_SEARCHED_TOPICS {
         return Err(Failure::Usage(format!(
-            "{id} is not found as a broker's id, and there are more than {MAX_SEARCHED_TOPICS} topics to search for a producer's: give the topic with -t"
+            "{id} is not found as a broker's id, and there are more than {MAX_SEARCHED_TOPICS} topics to search for a \
+             producer's: give the topic with -t"
         )));
     }
     let found = cx

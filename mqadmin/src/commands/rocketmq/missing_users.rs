@@ -74,7 +74,8 @@ impl UsersOfSet {
             lacking.push("…");
         }
         Some(format!(
-            "{master} lacks {users} that {other} has ({}), and refuses those clients. Create them again, or, if {other} still has them, run {remedy}",
+            "{master} lacks {users} that {other} has ({}), and refuses those clients. Create them again, or, if \
+             {other} still has them, run {remedy}",
             lacking.join(", ")
         ))
     }

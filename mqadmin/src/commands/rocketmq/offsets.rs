@@ -124,7 +124,8 @@ async fn reset(cx: &Context, args: &ResetOffsetByTimeArgs) -> Outcome {
     let force = args.force;
     let (group, topic) = (&args.group, &args.topic);
     let heading = format!(
-        "rollback consumer offset by specified group[{group}], topic[{topic}], force[{force}], timestamp(string)[{when}], timestamp(long)[{timestamp}]"
+        "rollback consumer offset by specified group[{group}], topic[{topic}], force[{force}], \
+         timestamp(string)[{when}], timestamp(long)[{timestamp}]"
     );
     let reset = Reset {
         force,

@@ -140,7 +140,8 @@ fn checked_charset(given: Option<Charset>, prints_body: bool) -> Result<Charset,
 pub(super) fn refuse_light_queues(route_topic: Option<&str>, topic: &str) -> Result<(), Failure> {
     match route_topic {
         Some(other) if other != topic => Err(Failure::Usage(format!(
-            "light message queues are not supported, so {topic} cannot be read through the route of {other}: leave that option out"
+            "light message queues are not supported, so {topic} cannot be read through the route of {other}: leave \
+             that option out"
         ))),
         _ => Ok(()),
     }

@@ -159,7 +159,8 @@ async fn ha_status(cx: &Context, args: &HaStatusArgs) -> Outcome {
                 states.push((addr.as_str(), info));
             }
             Err(error) if is_unsupported_request(&error) => failures.push(format!(
-                "{addr} does not report its replication state: it is not a broker, or it runs RocketMQ 4.x; `mqadmin status` compares the logs of such brokers"
+                "{addr} does not report its replication state: it is not a broker, or it runs RocketMQ 4.x; `mqadmin \
+                 status` compares the logs of such brokers"
             )),
             Err(error) => failures.push(cx.reach.describe(addr, &error.into())),
         }

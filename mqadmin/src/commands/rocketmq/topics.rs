@@ -178,7 +178,8 @@ fn format_topic_config(topic: &TopicConfig, attributes: Option<&Attributes>) -> 
         format!(", attributes={{{}}}", pairs.join(", "))
     });
     format!(
-        "TopicConfig [topicName={}, readQueueNums={}, writeQueueNums={}, perm={}, topicFilterType={}, topicSysFlag={}, order={}{}]",
+        "TopicConfig [topicName={}, readQueueNums={}, writeQueueNums={}, perm={}, topicFilterType={}, topicSysFlag={}, \
+         order={}{}]",
         topic.topic_name,
         topic.read_queue_nums,
         topic.write_queue_nums,
@@ -560,7 +561,8 @@ async fn update_order_config(cx: &Context, args: &UpdateOrderConfArgs) -> Outcom
                 None => Report::done(format!("update orderConf success. topic=[{topic}], orderConf=[{conf}]")),
                 Some(stored) => Report::done(format!("another orderConf is stored. topic=[{topic}], orderConf=[{stored}]"))
                     .with_failures([format!(
-                        "{stored} was stored, because draining and retired sets take no messages, and the same parts in another order would move keys"
+                        "{stored} was stored, because draining and retired sets take no messages, and the same parts \
+                         in another order would move keys"
                     )]),
             })
         }

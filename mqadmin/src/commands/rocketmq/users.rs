@@ -181,7 +181,8 @@ async fn absent_warnings(cx: &Context, target: &Target) -> Vec<String> {
     let absent = absent_members(cx, target.cluster.as_deref()).await;
     let warning = |member| {
         format!(
-            "{member} was not reached, and takes its master's users when it is back. If it runs 0.1.3, repeat the command then"
+            "{member} was not reached, and takes its master's users when it is back. If it runs 0.1.3, repeat the \
+             command then"
         )
     };
     absent.into_iter().flatten().map(warning).collect()

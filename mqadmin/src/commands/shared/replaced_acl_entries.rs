@@ -45,7 +45,8 @@ pub(crate) fn replacement_warnings(
                 .is_some_and(|new| !new.iter().any(|new| has_same_effect(old, new)))
             {
                 warnings.push(format!(
-                    "this replaces the entry `{}` of {}. A policy has one entry for each resource, so name all actions in one command",
+                    "this replaces the entry `{}` of {}. A policy has one entry for each resource, so name all actions \
+                     in one command",
                     describe(old),
                     acl.subject
                 ));

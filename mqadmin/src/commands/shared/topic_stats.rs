@@ -77,9 +77,13 @@ async fn top(cx: &Context, args: &TopArgs) -> Outcome {
         "Some brokers report no sizes, so the topics are sorted by their messages."
     };
     let has_removed = rows.iter().any(|(_, total)| total.purged_bytes > 0);
-    let removed_note = has_removed.then(|| "Removed messages were purged or have expired, and take space until their log files expire.".to_owned());
+    let removed_note = has_removed.then(|| {
+        "Removed messages were purged or have expired, and take space until their log files expire."
+            .to_owned()
+    });
     let unlisted_note = unlisted_bytes.filter(|bytes| *bytes > 0).map(|bytes| format!(
-        "~{} of the log belong to deleted topics, to those that you may not see, or to the brokers themselves. They too stay until their log files expire.",
+        "~{} of the log belong to deleted topics, to those that you may not see, or to the brokers themselves. They \
+         too stay until their log files expire.",
         text::size(bytes)
     ));
     Ok(

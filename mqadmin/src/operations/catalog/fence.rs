@@ -34,7 +34,8 @@ pub(crate) async fn set_fence(
         let id = &content.version.id;
         if let Some(wanted) = catalog.filter(|wanted| wanted != id) {
             return Err(Failure::Usage(format!(
-                "nothing is changed, because this site has the catalog {id}, not {wanted}: give -n the old site's own addresses"
+                "nothing is changed, because this site has the catalog {id}, not {wanted}: give -n the old site's own \
+                 addresses"
             )));
         }
         edits.is_urgent = true;

@@ -204,7 +204,8 @@ impl Init<'_> {
         }
         let absent = Vec::from_iter(absent);
         Err(Failure::Refused(format!(
-            "nothing is changed, because the settings of {} could not be read, and may be the newest. Start the brokers, or add --without {}",
+            "nothing is changed, because the settings of {} could not be read, and may be the newest. Start the \
+             brokers, or add --without {}",
             absent.join(", "),
             absent.join(",")
         )))
@@ -212,7 +213,10 @@ impl Init<'_> {
 
     async fn warn_of_absent_brokers(&self, cx: &Context) {
         for set in self.without {
-            cx.reach.warn(format!("{set} is left out. After its next start it serves only administrators, until `mqadmin cluster join {set}`"));
+            cx.reach.warn(format!(
+                "{set} is left out. After its next start it serves only administrators, until `mqadmin cluster join \
+                 {set}`"
+            ));
         }
         for member in absent_members(cx, Some(self.cluster))
             .await

@@ -58,8 +58,8 @@ impl SetCapabilities {
     pub(super) fn check_retention(&self, topic: &str, entry: &TopicEntry) -> Result<(), Failure> {
         match (entry.reserved_hours(), self.max_retention_hours) {
             (Some(hours), Some(max_hours)) if hours > max_hours => Err(Failure::Refused(format!(
-                "topic {topic} keeps its messages for {hours} hours, but set {} has no archive, and keeps its log for {max_hours}: restart it \
-                 with archiveLocation, or raise its fileReservedTime",
+                "topic {topic} keeps its messages for {hours} hours, but set {} has no archive, and keeps its log for \
+                 {max_hours}: restart it with archiveLocation, or raise its fileReservedTime",
                 self.set
             ))),
             _ => Ok(()),

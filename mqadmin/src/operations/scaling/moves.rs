@@ -186,7 +186,8 @@ fn with_read_only_queues(placements: &Placements, others: &Placements) -> Placem
 pub(super) fn paused_error(topic: &str, resize: &Resize) -> Failure {
     Failure::Refused(match &resize.for_set {
         Some(set) => format!(
-            "topic {topic} is paused for set {set}: first finish `mqadmin broker drain {set}` or `mqadmin broker resume {set}`"
+            "topic {topic} is paused for set {set}: first finish `mqadmin broker drain {set}` or `mqadmin broker \
+             resume {set}`"
         ),
         None if resize.step == ResizeStep::Aborting => format!(
             "a resize of {topic} is being undone: first finish `mqadmin topic resize {topic} --abort`"
@@ -405,7 +406,8 @@ impl Session<'_> {
             return Ok(());
         }
         // Broadcasting members keep their offsets locally, so no broker knows of a stopped member.
-        self.cx.reach.warn("a broadcasting group reads the topic: its stopped members miss what the new queues get until they start".to_owned());
+        self.cx.reach.warn("a broadcasting group reads the topic: its stopped members miss what the new queues get \
+            until they start".to_owned());
         self.edit_catalog(&|edits| {
             for topic_move in &growing {
                 let mut entry = topic_move.entry(self)?;

@@ -54,7 +54,11 @@ pub(crate) struct Resized {
 impl Resized {
     pub(crate) fn unfinished_message(&self) -> Option<String> {
         let (topic, left) = (&self.change.topic, summary(&self.remains));
-        (!self.remains.is_empty()).then(|| format!("the old queues stay readable, so repeat `mqadmin topic resize {topic}` when these are gone: {left}"))
+        (!self.remains.is_empty()).then(|| {
+            format!(
+                "the old queues stay readable, so repeat `mqadmin topic resize {topic}` when these are gone: {left}"
+            )
+        })
     }
 }
 
@@ -93,7 +97,8 @@ pub(crate) async fn resize_to(
     planned: &PlannedConfigs,
 ) -> Result<(), Failure> {
     report::warn(&format!(
-        "topic {topic} is ordered, so this takes the steps of `mqadmin topic resize`. That command has the options for them"
+        "topic {topic} is ordered, so this takes the steps of `mqadmin topic resize`. That command has the options for \
+         them"
     ));
     if cx.dry_run {
         cx.planned_resizes.borrow_mut().push(topic.to_owned());
@@ -322,7 +327,8 @@ async fn remove_old_queues(
         .find(|set| switched.get(*set) != change.target().get(*set))
     {
         return Err(Failure::Unreached(format!(
-            "sends go to the new queues, but set {set} cannot tell what is left in its old ones: repeat the command when it is back or retired"
+            "sends go to the new queues, but set {set} cannot tell what is left in its old ones: repeat the command \
+             when it is back or retired"
         )));
     }
     let remains = session

@@ -25,7 +25,8 @@ pub(crate) async fn retire(
     if !session.masters().await?.contains_key(set) {
         if !was_retired && abandoned.len() < RemainsKind::ALL.len() {
             return Err(Failure::Unreached(format!(
-                "set {set} has no master that could tell what is left: start it, or give up its messages with --abandon all"
+                "set {set} has no master that could tell what is left: start it, or give up its messages with \
+                 --abandon all"
             )));
         }
         session.skipped_sets.insert(set.to_owned());
@@ -122,7 +123,8 @@ fn ensure_all_abandoned(
     }
     let kinds = BTreeSet::from_iter(remains.iter().map(|item| item.kind));
     Err(Failure::Refused(format!(
-        "messages are left at set {set}: {}. Wait until `mqadmin broker describe {set}` shows none, or give them up with --abandon {}",
+        "messages are left at set {set}: {}. Wait until `mqadmin broker describe {set}` shows none, or give them up \
+         with --abandon {}",
         summary(&not_abandoned),
         Vec::from_iter(kinds.iter().map(|kind| kind.as_str())).join(",")
     )))

@@ -168,7 +168,10 @@ async fn working_name_servers(session: &Session<'_>) -> Result<Vec<String>, Fail
             Ok(_) => working.push(server),
             Err(failure) if failure.is_denied() => return Err(failure),
             Err(failure) => {
-                session.cx.reach.warn(format!("the name server {server} gave out no routes, so it was not checked: see to it with `mqadmin cluster health`"));
+                session.cx.reach.warn(format!(
+                    "the name server {server} gave out no routes, so it was not checked: see to it with `mqadmin \
+                     cluster health`"
+                ));
                 failures.push(failure);
             }
         }

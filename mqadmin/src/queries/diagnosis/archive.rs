@@ -46,13 +46,15 @@ fn check_archive_error(node: &Node, status: &ArchiveStatus, findings: &mut Vec<F
         (
             "archive not adopted",
             format!(
-                "if no other broker uses this archive any more, stop this one and run `mqbroker --restore-archive`; `mqadmin archive adopt -b {set}` takes only what this store knows"
+                "if no other broker uses this archive any more, stop this one and run `mqbroker --restore-archive`; \
+                 `mqadmin archive adopt -b {set}` takes only what this store knows"
             ),
         )
     } else {
         (
             "archive failing",
-            "see that every member of the set can read and write archiveLocation before its disk fills up; `mqadmin archive describe` shows what waits".to_owned(),
+            "see that every member of the set can read and write archiveLocation before its disk fills up; `mqadmin \
+             archive describe` shows what waits".to_owned(),
         )
     };
     findings.push(finding(Severity::Error, kind, node.title(), error, remedy));
@@ -66,7 +68,8 @@ fn gap_findings(address: &BrokerAddress, status: &ArchiveStatus) -> impl Iterato
             "gap in the archive",
             format!("topic {} at {}: {}", topic.topic, address.broker_name, text::count(topic.lost_messages, "message")),
             "they were damaged, were given up, or had left the log before they could be archived, so readers skip them",
-            "with archiveWhenDiskFull=HOLD, a broker keeps its log until it is archived; a backup may still have the messages",
+            "with archiveWhenDiskFull=HOLD, a broker keeps its log until it is archived; a backup may still have the \
+             messages",
         )
     })
 }

@@ -40,7 +40,8 @@ pub(super) async fn examine(
                 Severity::Error,
                 "catalog away",
                 failure.describe(),
-                "see that more than half of the nodes or name servers run, and reach each other; until then messages flow, but no setting can change",
+                "see that more than half of the nodes or name servers run, and reach each other; until then messages \
+                 flow, but no setting can change",
             )
         };
         findings.push(finding(
@@ -134,7 +135,8 @@ fn find_partly_deleted_topics(content: &Content, findings: &mut Vec<Finding>) {
             "topic partly deleted",
             format!("topic {name} was deleted at {}, and is still at {}", Vec::from_iter(topic.deleted_at).join(", "), Vec::from_iter(topic.sets.0.into_keys()).join(", ")),
             "clients can still send to it, and read its old messages",
-            format!("`mqadmin topic delete {name}` deletes it everywhere; any change with `mqadmin topic alter {name}` keeps it"),
+            format!("`mqadmin topic delete {name}` deletes it everywhere; any change with `mqadmin topic alter {name}` \
+                     keeps it"),
         ));
     }
 }

@@ -62,8 +62,8 @@ pub(super) fn is_halted_by_lost_nodes(state: &ClusterState, set: &BrokerSet) -> 
         && (set.lacks_members() || set.master().is_none())
 }
 
-/// The advice to force an election, if the set waits for a member that is down because no running one is known to have all
-/// acknowledged messages.
+/// The advice to force an election, if the set waits for a member that is down because no running one is known to have
+/// all acknowledged messages.
 pub(super) fn forced_election(set: &BrokerSet) -> Option<String> {
     let running = || set.nodes.iter().filter(|node| node.is_running());
     let is_unelectable = |node: &Node| {
@@ -80,7 +80,8 @@ pub(super) fn forced_election(set: &BrokerSet) -> Option<String> {
         .filter(|node| node.broker.stats.is_ok())
         .max_by_key(|node| (epoch(node), node.broker.log_end()));
     Some(format!(
-        "No running member is known to have all acknowledged messages. If the other is gone for good, `mqadmin broker elect {} --force` goes on with the newest log, and loses what that lacks",
+        "No running member is known to have all acknowledged messages. If the other is gone for good, `mqadmin broker \
+         elect {} --force` goes on with the newest log, and loses what that lacks",
         best.filter(|_| waits)?.addr()
     ))
 }

@@ -34,9 +34,11 @@ pub(super) fn examine(masters: &[Master<'_>], findings: &mut Vec<Finding>) {
             Severity::Warning,
             "dedup on several sets",
             format!("topic {topic} has dedup.window, and takes messages at {}", names.join(", ")),
-            "after a timeout, RocketMQ's classic producers try another broker set, which stores a duplicate; the proxy and mini-MQ's client stay with one set",
+            "after a timeout, RocketMQ's classic producers try another broker set, which stores a duplicate; the proxy \
+             and mini-MQ's client stay with one set",
             format!(
-                "if classic producers send to it, let them use a queue selector, or leave the topic writable at one set only: `mqadmin topic alter {} --set perm=4 -b {}` closes one",
+                "if classic producers send to it, let them use a queue selector, or leave the topic writable at one \
+                 set only: `mqadmin topic alter {} --set perm=4 -b {}` closes one",
                 text::quoted(topic), names[1]
             ),
         ));
@@ -74,7 +76,8 @@ pub(super) fn find_short_windows(
                 "dedup window not held",
                 format!("topic {topic} at {broker}: {seconds} s"),
                 "a message that is sent again later than that is stored twice",
-                "raise maxDedupBytes, or fileReservedTime or reserve.time if these are shorter than dedup.window; a window that was just made longer fills by itself",
+                "raise maxDedupBytes, or fileReservedTime or reserve.time if these are shorter than dedup.window; a \
+                 window that was just made longer fills by itself",
             ));
         }
     }

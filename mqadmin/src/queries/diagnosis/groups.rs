@@ -96,7 +96,8 @@ async fn check_subscribed_topics(
                 "subscribed topic missing",
                 format!("group {group}: topic {topic}"),
                 "its members subscribe to a topic that does not exist, so they get nothing from it",
-                format!("correct the name in the consumer (`mqadmin topic list` shows the topics), or run `mqadmin topic create {}`", text::quoted(topic)),
+                format!("correct the name in the consumer (`mqadmin topic list` shows the topics), or run `mqadmin \
+                         topic create {}`", text::quoted(topic)),
             ).with_group(group));
         }
     }
@@ -146,7 +147,8 @@ fn no_consumers_finding(group: &GroupLag) -> Finding {
         reason += "; the group's filter may yet drop some of these messages";
     }
     let remedy = if group.idle_time() >= Some(ABANDONED_AFTER) {
-        "start a consumer. `mqadmin group list --idle 1d` lists the groups that may be abandoned, and `group delete` has the same option"
+        "start a consumer. `mqadmin group list --idle 1d` lists the groups that may be abandoned, and `group delete` \
+         has the same option"
     } else {
         "start a consumer"
     };
@@ -169,7 +171,8 @@ fn stays_behind_finding(group: &GroupLag, late_after: Duration) -> Option<Findin
     let remedy = match lag.trend() {
         Some(Trend::Shrinking) => "wait, or add members to catch up sooner".to_owned(),
         _ => format!(
-            "add members or speed up their handler; `mqadmin group describe {name}` shows whether a single queue is stuck"
+            "add members or speed up their handler; `mqadmin group describe {name}` shows whether a single queue is \
+             stuck"
         ),
     };
     let subject = format!(
@@ -343,7 +346,8 @@ fn check_receiving_groups(received: &ReceivedByGroup<'_>, findings: &mut Vec<Fin
                 "too many in flight",
                 format!("group {group} at {broker}"),
                 "it gets no new messages until it acknowledges some",
-                format!("`mqadmin group describe {}` shows the oldest; or raise maxInFlightPerGroup, or maxInFlight for all groups together", text::quoted(group)),
+                format!("`mqadmin group describe {}` shows the oldest; or raise maxInFlightPerGroup, or maxInFlight \
+                         for all groups together", text::quoted(group)),
             )
             .with_group(group)
         }));
@@ -354,7 +358,8 @@ fn check_receiving_groups(received: &ReceivedByGroup<'_>, findings: &mut Vec<Fin
                 "no order",
                 format!("group {group} for {topic}"),
                 "the topic is of type FIFO, but only a group that is set to order gets its messages in order",
-                format!("`mqadmin group alter {} --set consumeMessageOrderly=true`, or let the consumers ask for order", text::quoted(group)),
+                format!("`mqadmin group alter {} --set consumeMessageOrderly=true`, or let the consumers ask for \
+                         order", text::quoted(group)),
             )
             .with_group(group)
         }));
@@ -412,7 +417,8 @@ async fn check_unowned_queues(
                 "queues without owner",
                 format!("group {}: {}", group.group, names.join(", ")),
                 "no member consumes them, so their messages wait",
-                "it may be a rebalance under way (look again in half a minute); else see that all members subscribe alike and use one allocation",
+                "it may be a rebalance under way (look again in half a minute); else see that all members subscribe \
+                 alike and use one allocation",
             ).with_group(&group.group));
         }
     }

@@ -9,7 +9,8 @@ use crate::output::text;
 use crate::queries::cluster::Node;
 use crate::queries::topics::RETENTION_KEYS;
 
-/// Keys that can be set cluster-wide, but may differ because they depend on a member's role or disk, or affect only its logging.
+/// Keys that can be set cluster-wide, but may differ because they depend on a member's role or disk, or affect only its
+/// logging.
 const MAY_DIFFER: [&str; 4] = [
     "logLevel",
     "haSlowSyncMillis",
@@ -91,7 +92,8 @@ fn difference_finding(set: &str, key: &str, members: &BTreeMap<&str, &str>) -> F
             text::quoted(&format!("{key}={value}"))
         ),
         false => format!(
-            "start all members with the same value; `mqadmin broker describe {addr}` shows where that member's comes from"
+            "start all members with the same value; `mqadmin broker describe {addr}` shows where that member's comes \
+             from"
         ),
     };
     finding(

@@ -53,7 +53,8 @@ fn node_down_finding(state: &ClusterState, set: &BrokerSet, node: &Node) -> Find
     } else {
         "has one copy less"
     };
-    let start = "start `minimq node` on that machine, or on a new one with the same name and options. If it runs, check its log and its network";
+    let start = "start `minimq node` on that machine, or on a new one with the same name and options. If it runs, \
+                 check its log and its network";
     let remedy = match causes::forced_election(set) {
         // A new machine would not end the wait.
         Some(forcing) => format!("start `minimq node` on that machine, with its data. {forcing}"),
@@ -83,7 +84,8 @@ fn unreachable_finding(layout: Layout, node: &Node, why: &str) -> Finding {
             "check the node's log and disk, and open this port; behind mapped ports, give -n the gateway (port 8081)"
         }
         Layout::SeparateRoles => {
-            "see that the broker runs; if it does, set brokerIP1 to an address that clients reach and open the port, or give -n the gateway (port 8081)"
+            "see that the broker runs; if it does, set brokerIP1 to an address that clients reach and open the port, \
+             or give -n the gateway (port 8081)"
         }
     };
     finding(

@@ -125,10 +125,12 @@ fn check_has_master(state: &ClusterState, set: &BrokerSet) -> Option<Finding> {
     };
     let remedy = match state.layout {
         Layout::Nodes => {
-            "an election takes some seconds. If this lasts, check that the nodes reach each other; `mqadmin broker elections` shows which can become master"
+            "an election takes some seconds. If this lasts, check that the nodes reach each other; `mqadmin broker \
+             elections` shows which can become master"
         }
         _ if slaves.is_empty() => {
-            "`mqadmin broker elections` shows its members. Start one of the in-sync set; a new set needs brokerId=0 and a brokerRole other than SLAVE"
+            "`mqadmin broker elections` shows its members. Start one of the in-sync set; a new set needs brokerId=0 \
+             and a brokerRole other than SLAVE"
         }
         _ => &format!(
             "start its master; if that is lost, `mqadmin broker elect {name}` makes a slave the master"
@@ -154,7 +156,8 @@ fn check_routes(set: &BrokerSet) -> Option<Finding> {
             Severity::Error,
             "routes closed",
             name,
-            "its master would take messages, but the name servers offer producers none of its queues, as after wipeWritePerm",
+            "its master would take messages, but the name servers offer producers none of its queues, as after \
+             wipeWritePerm",
             format!("`mqadmin addWritePerm -b {name}` opens them"),
         )
     })
@@ -197,7 +200,8 @@ fn check_has_slaves(layout: Layout, set: &BrokerSet, master: &Node) -> Option<Fi
     // `NEEDS_NO_SLAVE` marks a master that acknowledges sends without a slave. That deserves a warning, unless it is
     // configured without peers (`IS_LONE_NODE`).
     let reason = if master.needs_slave() {
-        "no slave copies this SYNC_MASTER: its messages are on one disk only, and sends are refused or answered with SLAVE_NOT_AVAILABLE"
+        "no slave copies this SYNC_MASTER: its messages are on one disk only, and sends are refused or answered with \
+         SLAVE_NOT_AVAILABLE"
     } else if master.has_stat(NEEDS_NO_SLAVE) && !master.has_stat(IS_LONE_NODE) {
         "no slave copies it: it takes messages, but they are on one disk only"
     } else {
@@ -211,7 +215,8 @@ fn check_has_slaves(layout: Layout, set: &BrokerSet, master: &Node) -> Option<Fi
             "start the other nodes of --peers; if they run, check that they reach this one"
         }
         Layout::SeparateRoles => {
-            "start a slave: a broker with the same brokerName and another brokerId. Without elections, it needs brokerRole=SLAVE"
+            "start a slave: a broker with the same brokerName and another brokerId. Without elections, it needs \
+             brokerRole=SLAVE"
         }
     };
     Some(finding(
@@ -309,7 +314,8 @@ pub(super) async fn check_accounts(
             "`mqadmin broker replicas` shows whether it copies its master; give all nodes the same --key and --set"
         }
         _ => {
-            "repeat the changes that it missed with `-c`, see `mqadmin broker replicas`, or give both the same keys and files for access control"
+            "repeat the changes that it missed with `-c`, see `mqadmin broker replicas`, or give both the same keys \
+             and files for access control"
         }
     };
     let sets = alive.chunk_by(|member, other| same_set(member, other));
@@ -319,7 +325,8 @@ pub(super) async fn check_accounts(
                 Severity::Warning,
                 "accounts differ",
                 format!("{} ({}) at {} differs from {}", broker.broker_name, broker.id, broker.addr, first.addr),
-                "accounts of aclFile and white lists are not copied, and users reach only a connected slave: after a failover, deleted accounts may work again and new ones fail",
+                "accounts of aclFile and white lists are not copied, and users reach only a connected slave: after a \
+                 failover, deleted accounts may work again and new ones fail",
                 remedy,
             ));
         }
@@ -337,7 +344,8 @@ fn check_filter_servers(state: &ClusterState, set: &BrokerSet) -> Vec<Finding> {
     if !set.nodes.iter().any(has_filter_server) {
         return Vec::new();
     }
-    let reason = "another member of its set has one; while this one is master, consumers with a WebAssembly filter get nothing";
+    let reason = "another member of its set has one; while this one is master, consumers with a WebAssembly filter get \
+                  nothing";
     let remedy = match state.layout {
         Layout::Nodes => "start all nodes with the same --filter-servers",
         _ => "start a mqfiltersrv with this address as connectWhichBroker",

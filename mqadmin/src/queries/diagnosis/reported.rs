@@ -59,14 +59,16 @@ fn remedy(kind: ProblemKind) -> &'static str {
             "check that every broker set has a master, and that this one reaches them"
         }
         ProblemKind::Replication => {
-            "`mqadmin broker replicas` shows whether the copies catch up; if not, check the network between the machines"
+            "`mqadmin broker replicas` shows whether the copies catch up; if not, check the network between the \
+             machines"
         }
         ProblemKind::Retention => "check this machine's clock and disk",
         ProblemKind::Sends => {
             "bring back the disk space or the members that it lacks, or change the setting that is named above"
         }
         ProblemKind::Standby => {
-            "read the log of `mqadmin standby follow` at the second site. If the standby is gone for good, run `mqadmin standby forget -b SET`"
+            "read the log of `mqadmin standby follow` at the second site. If the standby is gone for good, run \
+             `mqadmin standby forget -b SET`"
         }
         ProblemKind::Store => "check this machine's disk, and read this server's log",
         ProblemKind::Tls => "correct the certificate or the TLS setting that is named above",

@@ -24,7 +24,8 @@ use crate::queries::progress::GroupProgress;
 
 /// How often a consumer is asked within the time of `--stuck`.
 const LOOKS: u32 = 10;
-/// A watch goes on for up to this many further looks, for a message that was first seen in a handler during one of them.
+/// A watch goes on for up to this many further looks, for a message that was first seen in a handler during one of
+/// them.
 const EXTRA_LOOKS: u32 = LOOKS / 2;
 /// A message is slow rather than stuck, unless it has taken this many times as long as its handler usually does.
 const USUAL_TIMES: f64 = 2.0;
@@ -160,7 +161,8 @@ impl Watch {
             else {
                 return false;
             };
-            // Handlers get a queue's messages in their order. So if one has returned, the first message has had its turn.
+            // Handlers get a queue's messages in their order. So if one has returned, the first message has had its
+            // turn.
             if has_idle_threads || now.transaction_msg_count > 0 || has_returned(&still.state, now)
             {
                 still.in_handler_since.get_or_insert(look);
@@ -180,7 +182,8 @@ impl Watch {
         LOOKS + since.filter(|look| *look <= EXTRA_LOOKS).max().unwrap_or(0)
     }
 
-    /// Whether the member has finished messages that lie behind a still one. `pulled_to` must be older than the last look.
+    /// Whether the member has finished messages that lie behind a still one. `pulled_to` must be older than the last
+    /// look.
     fn has_overtaken(&self, pulled_to: &BTreeMap<MessageQueue, i64>) -> bool {
         // A filter leaves the same gaps.
         let gets_all = |topic: &str| {

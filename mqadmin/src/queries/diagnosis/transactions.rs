@@ -16,8 +16,10 @@ pub(super) fn examine(broker: &str, stats: &BTreeMap<String, String>, findings: 
                 Severity::Warning,
                 "transactions without producer",
                 format!("producer group {group} at {broker}: {open_count} open"),
-                "no producer can be asked for their outcome, and after transactionWaitForProducerMillis the broker begins to give them up",
-                "start a producer of the group; for a gRPC SDK the group is the topic, and a producer in C# or Python needs a restart after that of its proxy",
+                "no producer can be asked for their outcome, and after transactionWaitForProducerMillis the broker \
+                 begins to give them up",
+                "start a producer of the group; for a gRPC SDK the group is the topic, and a producer in C# or Python \
+                 needs a restart after that of its proxy",
             ));
         }
     }

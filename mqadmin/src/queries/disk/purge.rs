@@ -35,8 +35,9 @@ pub(crate) async fn estimate_reclaim(
 impl ReclaimEstimate {
     pub(crate) fn explanation(&self) -> String {
         format!(
-            "The disk space comes back as the log's files expire, the last of it not before {}. All topics share these files of {}. \
-             A file is deleted {} after it has filled up (fileReservedTime), in hour {} of the day (deleteWhen) or when space is short.",
+            "The disk space comes back as the log's files expire, the last of it not before {}. All topics share these \
+             files of {}. A file is deleted {} after it has filled up (fileReservedTime), in hour {} of the day \
+             (deleteWhen) or when space is short.",
             text::time_or_na(self.expires_ms),
             text::size(self.file_bytes),
             text::hours(self.retention_hours),

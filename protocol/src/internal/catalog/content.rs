@@ -60,8 +60,8 @@ impl Content {
     /// Builds the proposals for `edits`: none if they change nothing, and more than one only if they exceed the size
     /// limit.
     ///
-    /// Each proposal has all preconditions, unless they take more than a quarter of it or one large entry leaves them no
-    /// room. Too many preconditions are spread over the proposals like the other edits.
+    /// Each proposal has all preconditions, unless they take more than a quarter of it or one large entry leaves them
+    /// no room. Too many preconditions are spread over the proposals like the other edits.
     pub fn proposals(&self, edits: Edits) -> Vec<Proposal> {
         let is_unchanged = |key: &String, value: &Option<Opaque>| {
             self.entries.get(key).map(|entry| &entry.value) == value.as_ref()

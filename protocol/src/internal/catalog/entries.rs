@@ -50,7 +50,8 @@ setting! {
 }
 
 setting! {
-    /// While this entry exists, the cluster is *fenced*: it serves only administrators, because another site takes over.
+    /// While this entry exists, the cluster is *fenced*: it serves only administrators, because another site takes
+    /// over.
     pub struct FenceEntry: Fence {
         /// When it was fenced, in ms since 1970.
         at_ms: i64 = "at";

@@ -32,7 +32,8 @@ pub enum UnreadableBody {
     NotUtf8(usize),
     /// The expression would take too long.
     #[error(
-        "[*], LIKE and LENGTH need more than {MAX_STEPS} steps for this body: use fewer of them, or a shorter list behind IN"
+        "[*], LIKE and LENGTH need more than {MAX_STEPS} steps for this body: use fewer of them, or a shorter list \
+         behind IN"
     )]
     TooManySteps,
     #[error("the body is not JSON, at byte {0}")]

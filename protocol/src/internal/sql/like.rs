@@ -51,7 +51,9 @@ impl Pattern {
             };
             *positions |= pattern.end;
             // Advance to the next position: a left shift by one bit that detects overflow.
-            pattern.end = pattern.end.checked_mul(2).ok_or("a pattern of LIKE has at most 127 characters besides %: use CONTAINS for a longer text")?;
+            pattern.end = pattern.end.checked_mul(2).ok_or(
+                "a pattern of LIKE has at most 127 characters besides %: use CONTAINS for a longer text",
+            )?;
         }
         Ok(pattern)
     }

@@ -35,7 +35,8 @@ impl WhereExpression {
         let expression = Self::parse_attached(text)?;
         match expression.tree.escaped_name_at {
             Some(at) => Err(SelectorError::Semantic {
-                what: "a quoted name takes no escapes with a backslash: write the character itself, and double a quote,",
+                what: "a quoted name takes no escapes with a backslash: write the character itself, and double a \
+                       quote,",
                 at,
             }),
             None => Ok(expression),
@@ -73,14 +74,16 @@ impl WhereExpression {
         let mut texts = self.tree.ordered_texts();
         let numbers = Vec::from_iter(texts.extract_if(.., |text| Decimal::cast(text).is_some()));
         let number = numbers.first().map(|number| {
-            format!("'{number}' in quotes is ordered as a text, so that '9' is greater than '100': leave out the quotes, and write CAST(… AS NUMBER) if the field is a text")
+            format!("'{number}' in quotes is ordered as a text, so that '9' is greater than '100': leave out the \
+                     quotes, and write CAST(… AS NUMBER) if the field is a text")
         });
         let is_time = |text: &&String| {
             text.starts_with(|first: char| first.is_ascii_digit())
                 && text.contains(['-', ':', '/', '.'])
         };
         let time = texts.iter().find(is_time).map(|time| {
-            format!("'{time}' is ordered as a text, which is right only if all times have one format, year first, and one time zone; CAST(… AS TEXT) says that they do")
+            format!("'{time}' is ordered as a text, which is right only if all times have one format, year first, and \
+                     one time zone; CAST(… AS TEXT) says that they do")
         });
         Vec::from_iter(number.into_iter().chain(time))
     }

@@ -20,7 +20,8 @@ use crate::state::{PendingRun, Step};
 
 use super::{Search, Verdict};
 
-/// Once a search is this old, each queue gets a single read, so that one backlog holds up neither other queues nor acknowledgements.
+/// Once a search is this old, each queue gets a single read, so that one backlog holds up neither other queues nor
+/// acknowledgements.
 const TIME_SLICE: Duration = Duration::from_millis(20);
 /// With ordered delivery, the maximum number of a queue's messages that wait behind an earlier message of their message
 /// group.

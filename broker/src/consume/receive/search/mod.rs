@@ -145,8 +145,8 @@ impl<'w> Search<'w> {
         }
     }
 
-    /// Adds a message to the answer. `attempts` is the number of its earlier deliveries from this queue. `order_key` is the
-    /// hash of its message group for ordered delivery, or else 0.
+    /// Adds a message to the answer. `attempts` is the number of its earlier deliveries from this queue. `order_key` is
+    /// the hash of its message group for ordered delivery, or else 0.
     fn select(&mut self, queue: QueueRef, message: MessageView, attempts: u32, order_key: u32) {
         self.made_progress = true;
         self.selected_bytes += message.size();

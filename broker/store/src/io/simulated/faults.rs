@@ -17,7 +17,8 @@ pub enum Operation {
     Write,
     /// [`DiskFile::read_at`](crate::io::DiskFile::read_at).
     Read,
-    /// [`DiskFile::allocate`](crate::io::DiskFile::allocate), [`DiskFile::set_len`](crate::io::DiskFile::set_len) and [`Disk::create`](crate::io::Disk::create).
+    /// [`DiskFile::allocate`](crate::io::DiskFile::allocate), [`DiskFile::set_len`](crate::io::DiskFile::set_len) and
+    /// [`Disk::create`](crate::io::Disk::create).
     Allocate,
     /// [`Disk::remove_file`](crate::io::Disk::remove_file).
     Remove,

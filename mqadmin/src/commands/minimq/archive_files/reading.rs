@@ -125,7 +125,8 @@ impl<'a> Archive<'a> {
             }
             if summary.repeats_offsets {
                 report = report.with_warnings([format!(
-                    "{topic}: different messages have the same offsets, as after a restore or the deletion of a topic. All are included"
+                    "{topic}: different messages have the same offsets, as after a restore or the deletion of a topic. \
+                     All are included"
                 )]);
             }
         }

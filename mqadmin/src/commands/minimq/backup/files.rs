@@ -96,7 +96,8 @@ impl BackupStorage {
         match &self.folder {
             Some(folder) if folder::shares_file_system(folder, data_folder.as_ref())? => {
                 Err(Failure::Refused(format!(
-                    "{self} is on the same file system as {data_folder}, which the backup would fill: mount another disk there, or back up to S3"
+                    "{self} is on the same file system as {data_folder}, which the backup would fill: mount another \
+                     disk there, or back up to S3"
                 )))
             }
             _ => Ok(()),

@@ -152,7 +152,8 @@ impl Manifest {
             return Ok(());
         }
         Err(Failure::Refused(format!(
-            "another run has written to {storage} meanwhile. The backup has that run, and not this one: run the command again"
+            "another run has written to {storage} meanwhile. The backup has that run, and not this one: run the \
+             command again"
         )))
     }
 

@@ -127,8 +127,8 @@ pub(super) fn damage_warning(damaged_ranges: &[Range<i64>]) -> Option<String> {
         .map(|range| range.end - range.start)
         .sum();
     Some(format!(
-        "{bytes} bytes of the broker's log were damaged when they were copied, the first at offset {first}. The backup lacks their \
-         messages, and has all others"
+        "{bytes} bytes of the broker's log were damaged when they were copied, the first at offset {first}. The backup \
+         lacks their messages, and has all others"
     ))
 }
 

@@ -96,8 +96,8 @@ pub(super) async fn restore(cx: &Context, args: &RestoreArgs) -> Outcome {
     let (base, last) = runs_for(&manifest.runs, until);
     if let Some(gap) = manifest.gaps(base.log_start..last.log_end).first() {
         return Err(Failure::Refused(format!(
-            "the backup is damaged: {storage}/{} lists no part at offset {}. Run `backup` again, which copies what is missing, or \
-             choose an earlier time with --until",
+            "the backup is damaged: {storage}/{} lists no part at offset {}. Run `backup` again, which copies what is \
+             missing, or choose an earlier time with --until",
             manifest::FILE_NAME,
             gap.start
         )));
@@ -168,7 +168,8 @@ pub(super) async fn restore(cx: &Context, args: &RestoreArgs) -> Outcome {
 pub(super) fn how_to_start(root: &impl std::fmt::Display, broker: &str) -> [String; 3] {
     [
         format!(
-            "For nodes: it belongs at minimq-data/{broker} on the first machine of --peers, or below its --data. The others start empty."
+            "For nodes: it belongs at minimq-data/{broker} on the first machine of --peers, or below its --data. The \
+             others start empty."
         ),
         format!("For mqbroker: set brokerName={broker} and storePathRootDir={root}."),
         "The first start reads the whole log.".to_owned(),
@@ -182,7 +183,8 @@ async fn describe_users(
 ) -> String {
     if let Some(users) = restored {
         return format!(
-            "{STORE_FOLDER}/{USERS_FILE} has the users and policies of {}. If you run mqbroker with an authConfigPath, move the file there.",
+            "{STORE_FOLDER}/{USERS_FILE} has the users and policies of {}. If you run mqbroker with an authConfigPath, \
+             move the file there.",
             text::time(users.time)
         );
     }

@@ -94,8 +94,9 @@ impl<'a> Source<'a> {
             Command::request_with(request::READ_LOG, &ReadLogRequest { offset, length: 1 });
         self.ask(request.with_ext(DAMAGED_FIELD, "true")).await?;
         Err(Failure::Refused(format!(
-            "the log of {} is damaged at offset {offset}, so this run does not count. The broker was asked to repair the record, or \
-             else to give it up: run the command again in a few seconds, or back up another member of the set",
+            "the log of {} is damaged at offset {offset}, so this run does not count. The broker was asked to repair \
+             the record, or else to give it up: run the command again in a few seconds, or back up another member of \
+             the set",
             self.addr
         )))
     }

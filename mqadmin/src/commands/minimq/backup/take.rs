@@ -84,7 +84,8 @@ impl Copier<'_> {
         }
         if let Some(last) = manifest.parts.last().filter(|last| last.to > log_info.end) {
             return Ok(Some(format!(
-                "it goes up to offset {}, and the broker's log only to {}. The broker may be a slave that lags, or may have lost messages",
+                "it goes up to offset {}, and the broker's log only to {}. The broker may be a slave that lags, or may \
+                 have lost messages",
                 last.to, log_info.end
             )));
         }
@@ -375,7 +376,8 @@ pub(super) async fn backup(cx: &Context, args: &BackupArgs) -> Outcome {
     });
     if let Some(why) = unconfirmed.as_ref().filter(|_| previous_manifest.is_some()) {
         return Err(Failure::Refused(format!(
-            "{why}, and no later run could continue this backup. It is unchanged: try again, or rescue that broker's messages with a new backup"
+            "{why}, and no later run could continue this backup. It is unchanged: try again, or rescue that broker's \
+             messages with a new backup"
         )));
     }
     let log_info = answer

@@ -114,8 +114,8 @@ impl Users {
                 json: json.into(),
             }),
             None => Err(Failure::Refused(format!(
-                "cannot decrypt {storage}/{name}: the passphrase is wrong, or the file is damaged. Give the passphrase of that run, or \
-                 restore without --users"
+                "cannot decrypt {storage}/{name}: the passphrase is wrong, or the file is damaged. Give the passphrase \
+                 of that run, or restore without --users"
             ))),
         }
     }

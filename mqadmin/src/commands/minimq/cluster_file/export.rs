@@ -131,7 +131,8 @@ async fn topics_section(cx: &Context, sets: &[SetState]) -> Result<Section, Fail
             {
                 settings.insert("order".to_owned(), true.into());
             } else {
-                cx.reach.warn(format!("the order configuration of topic {name} does not match its queues, and is left out"));
+                cx.reach.warn(format!("the order configuration of topic {name} does not match its queues, and is left \
+                    out"));
             }
         }
         let defaults = of_topic(&new_topic(name).into());

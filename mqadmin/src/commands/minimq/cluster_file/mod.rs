@@ -155,7 +155,10 @@ async fn apply(cx: &Context, args: &FileArgs, allow_loss: bool) -> Outcome {
     let source = SourceFile::read(&args.path)?;
     let plan = make_plan(cx, &source, &args.cluster).await?;
     if !allow_loss {
-        source.fail_if_any(&plan.losses, "nothing is changed, because messages could be lost. If you mean that, use `mqadmin apply --allow-loss`:")?;
+        source.fail_if_any(
+            &plan.losses,
+            "nothing is changed, because messages could be lost. If you mean that, use `mqadmin apply --allow-loss`:",
+        )?;
     }
     // Ordered topics are resized first, by a separate procedure that pauses their sends to keep the order. It needs a
     // catalog.

@@ -167,7 +167,8 @@ impl SourceFile {
 
 fn too_large_message() -> String {
     format!(
-        "a cluster file may have {} MiB and {MAX_VALUES} values, and an alias counts as all that it repeats: split the file",
+        "a cluster file may have {} MiB and {MAX_VALUES} values, and an alias counts as all that it repeats: split the \
+         file",
         MAX_BYTES >> 20
     )
 }

@@ -61,7 +61,8 @@ pub(super) async fn plan(
         // The file names no sets, which normally means all of them. But the catalog already has the topic on only some
         // sets, so leave it there. Adding sets could undo an operator's resize, or map message keys to other queues.
         chosen.retain(|set| set.topics.contains_key(name));
-        cx.reach.warn("topics stay at their sets: to give one another set, name its `sets`, or use `mqadmin topic resize`".to_owned());
+        cx.reach.warn("topics stay at their sets: to give one another set, name its `sets`, or use `mqadmin topic \
+                       resize`".to_owned());
     }
     for set in chosen {
         let before = set.topics.get(name);
@@ -124,7 +125,13 @@ fn check_retention(plan: &mut Plan, set: &SetState, name: &str, after: &FullTopi
         .max_retention_hours
         .filter(|max| reserve_hours(after) > Some(*max))
     {
-        plan.add_error(&["topics", name, "attributes", "reserve.time"], format!("{} keeps messages for at most {max} hours: give it an archiveLocation, or raise fileReservedTime", set.master.broker_name));
+        plan.add_error(
+            &["topics", name, "attributes", "reserve.time"],
+            format!(
+                "{} keeps messages for at most {max} hours: give it an archiveLocation, or raise fileReservedTime",
+                set.master.broker_name
+            ),
+        );
     }
 }
 

@@ -278,14 +278,15 @@ pub(crate) async fn promote(cx: &Context, args: &PromoteArgs) -> Outcome {
         // A site that refuses the account is not lost.
         Err(failure) if failure.is_denied() => return Err(Failure::Refused(failure.describe())),
         Err(failure) if args.force => format!(
-            "The first site may be open ({}). Close it when it returns: `mqadmin cluster fence --wait --catalog {catalog}`, with its own \
-             addresses. `mqadmin storeDump STORE --from {end}` then shows the messages that only it has.",
+            "The first site may be open ({}). Close it when it returns: `mqadmin cluster fence --wait --catalog \
+             {catalog}`, with its own addresses. `mqadmin storeDump STORE --from {end}` then shows the messages that \
+             only it has.",
             failure.describe()
         ),
         Err(failure) => {
             return Err(Failure::Refused(format!(
-                "nothing is promoted: {}. If the first site is lost, add --force, which gives up what it has stored after {} \
-                 and offset {end}. If it is fenced by now, `mqadmin cluster fence --undo` opens it",
+                "nothing is promoted: {}. If the first site is lost, add --force, which gives up what it has stored \
+                 after {} and offset {end}. If it is fenced by now, `mqadmin cluster fence --undo` opens it",
                 failure.describe(),
                 text::time(complete.time)
             )));

@@ -102,8 +102,8 @@ impl<'f> Follower<'f> {
         };
         if let Some(why) = self.find_mismatch(&source, &open.state, &range).await? {
             return Err(RoundFailure::Final(Failure::Refused(format!(
-                "{} cannot follow {}: {why}. The copy is unchanged, and can still be promoted with --force. To follow this source, begin in an \
-                 empty folder",
+                "{} cannot follow {}: {why}. The copy is unchanged, and can still be promoted with --force. To follow \
+                 this source, begin in an empty folder",
                 self.folder.root.display(),
                 source.addr
             ))));

@@ -137,7 +137,8 @@ impl StandbyFolder {
         })?;
         let complete = state.complete.clone().ok_or_else(|| {
             Failure::Refused(format!(
-                "{root} has never caught up with its source, and may lack topics and offsets: let `mqadmin standby follow` go on, or restore a backup"
+                "{root} has never caught up with its source, and may lack topics and offsets: let `mqadmin standby \
+                 follow` go on, or restore a backup"
             ))
         })?;
         Ok((state, complete))
