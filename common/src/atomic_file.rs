@@ -50,7 +50,6 @@ pub enum AtomicFileError {
 /// Which file was read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Origin {
-    /// The file itself.
     Main,
     /// The backup. The text says what is wrong with the file itself, for a warning in the log.
     Backup(String),
@@ -61,7 +60,6 @@ pub enum Origin {
 pub struct Read<V> {
     /// The result of the parser.
     pub value: V,
-    /// Where it came from.
     pub origin: Origin,
 }
 

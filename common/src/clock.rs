@@ -32,7 +32,6 @@ pub struct ClockReading {
 }
 
 impl Clock {
-    /// The machine's clock.
     #[must_use]
     pub const fn system() -> Self {
         Self(Source::System)
@@ -115,7 +114,6 @@ impl ManualTime {
         self.now_ms.fetch_add(by_ms, Ordering::SeqCst);
     }
 
-    /// Moves the clock forwards.
     pub fn advance(&self, by: Duration) {
         self.now_ms.fetch_add(
             i64::try_from(by.as_millis()).unwrap_or(i64::MAX),

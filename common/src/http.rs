@@ -20,7 +20,6 @@ const MAX_HEADERS: usize = 100;
 const MAX_DRAINED_BYTES: u64 = 64 << 20;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A request.
 #[derive(Debug, Clone, Default)]
 pub struct Request {
     /// `GET`, `POST`, …
@@ -29,7 +28,6 @@ pub struct Request {
     pub path: String,
     /// What follows `?`.
     pub query: String,
-    /// Its body.
     pub body: Vec<u8>,
     headers: Vec<(String, String)>,
 }
@@ -41,7 +39,6 @@ impl Request {
         matches!(self.method.as_str(), "GET" | "HEAD")
     }
 
-    /// The values of a header.
     pub fn headers(&self, name: &str) -> impl Iterator<Item = &str> {
         let has_name = move |(known, _): &&(String, String)| known.eq_ignore_ascii_case(name);
         self.headers
@@ -50,7 +47,6 @@ impl Request {
             .map(|(_, value)| &**value)
     }
 
-    /// Adds a header.
     #[must_use]
     pub fn with_header(mut self, name: &str, value: &str) -> Self {
         self.headers.push((name.to_owned(), value.to_owned()));
@@ -94,7 +90,6 @@ pub struct Response {
     pub status: &'static str,
     /// Headers other than the length.
     pub headers: Vec<(&'static str, &'static str)>,
-    /// Its body.
     pub body: String,
 }
 
@@ -108,7 +103,6 @@ impl Response {
         }
     }
 
-    /// An answer in plain text.
     pub fn text(status: &'static str, body: impl Into<String>) -> Self {
         Self::new(status, "text/plain; charset=utf-8", body)
     }

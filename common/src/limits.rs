@@ -10,9 +10,7 @@ const OPEN_MAX: u64 = 10_240;
 /// Limits of open files before and after [`raise_open_files`]. `None` means unlimited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OpenFiles {
-    /// The limit before.
     pub before: Option<u64>,
-    /// The limit in force now.
     pub now: Option<u64>,
     /// The highest limit that this process may set for itself.
     pub hard: Option<u64>,

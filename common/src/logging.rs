@@ -22,7 +22,6 @@ use crate::config::{ByteSize, Reading, Value};
 use escaped::Escaped;
 
 crate::config_enum! {
-    /// How a log line looks.
     pub enum LogFormat {
         /// For people.
         Text = "text",
@@ -65,7 +64,6 @@ crate::config! {
 pub struct LogFilter(String);
 
 impl LogFilter {
-    /// The text.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
@@ -101,13 +99,11 @@ fn is_level(text: &str) -> bool {
         .any(|level| text.trim().eq_ignore_ascii_case(level))
 }
 
-/// Why log output could not be started.
 #[derive(Debug, thiserror::Error)]
 pub enum LoggingError {
     /// The folder of `logDir` cannot be used.
     #[error("cannot write log files (logDir={}): {reason}", folder.display())]
     Folder {
-        /// The folder.
         folder: PathBuf,
         /// The system's error.
         reason: String,

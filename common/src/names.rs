@@ -16,7 +16,6 @@ pub const DEFAULT_ADDRESS_SUBGROUP: &str = "nsaddr";
 pub struct AddressError {
     /// The part that is wrong.
     pub part: String,
-    /// The whole list.
     pub list: String,
 }
 

@@ -22,7 +22,6 @@ struct Inner {
 }
 
 impl Shutdown {
-    /// Creates a handle on which no shutdown is requested yet.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -34,7 +33,6 @@ impl Shutdown {
         self.0.token.cancel();
     }
 
-    /// Whether the shutdown was requested.
     #[must_use]
     pub fn is_requested(&self) -> bool {
         self.0.token.is_cancelled()
@@ -97,7 +95,6 @@ impl<E: Display> StageOutput for Result<(), E> {
     }
 }
 
-/// How a stage ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StageEnd {
     /// In time and without error.
@@ -108,14 +105,10 @@ pub enum StageEnd {
     TimedOut,
 }
 
-/// Report of one stage.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StageReport {
-    /// The stage's name.
     pub name: &'static str,
-    /// How it ended.
     pub end: StageEnd,
-    /// How long it took.
     pub took: Duration,
 }
 
@@ -131,7 +124,6 @@ struct Stage<'a> {
 }
 
 impl<'a> Stages<'a> {
-    /// Creates an empty list of stages.
     pub fn new() -> Self {
         Self::default()
     }

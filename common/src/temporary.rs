@@ -29,7 +29,6 @@ impl TemporaryFolder {
             .map(Self)
     }
 
-    /// The folder's path.
     #[must_use]
     pub fn path(&self) -> &Path {
         self.0.path()

@@ -39,7 +39,6 @@ pub enum KvError {
     TooLarge {
         /// Size of names, keys and values.
         len: usize,
-        /// The limit.
         limit: usize,
     },
 }
@@ -78,7 +77,6 @@ impl KvConfig {
         })
     }
 
-    /// Returns a value.
     pub fn get(&self, namespace: &str, key: &str) -> Option<String> {
         let table = self.table.load();
         table.get(namespace)?.get(key).cloned()

@@ -52,7 +52,6 @@ pub struct SigningKey {
 pub type Proof = [u8; 32];
 
 impl SigningKey {
-    /// Prepares a secret.
     #[must_use]
     pub fn new(secret: &str) -> Self {
         let secret = secret.as_bytes();

@@ -9,7 +9,6 @@ use crate::properties::MAX_PROPERTIES_LEN;
 /// Length of a batch record without body and properties.
 pub const BATCH_RECORD_OVERHEAD: usize = 22;
 
-/// One message of a batch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BatchRecord<'a> {
     /// The application's flag.
@@ -20,7 +19,6 @@ pub struct BatchRecord<'a> {
     pub properties: &'a [u8],
 }
 
-/// Why a batch body cannot be read or written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
     /// The body ends inside a record.
@@ -39,7 +37,6 @@ pub enum BatchError {
         /// The number of bytes available.
         have: usize,
     },
-    /// A negative length.
     #[error("batch record {index} at byte {at} has a {part} of length {len}")]
     Negative {
         /// Number of the record, from 0.
@@ -48,7 +45,6 @@ pub enum BatchError {
         at: usize,
         /// What was being read.
         part: &'static str,
-        /// The length found.
         len: i32,
     },
     /// The properties are too long for their signed 16-bit length.

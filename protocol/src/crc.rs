@@ -18,7 +18,6 @@ pub fn body_crc(body: &[u8]) -> i32 {
 pub struct BodyHash(pub(crate) u32);
 
 impl BodyHash {
-    /// Hashes a body.
     #[must_use]
     pub fn of(body: &[u8]) -> Self {
         Self(crc32fast::hash(body))

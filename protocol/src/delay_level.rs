@@ -15,7 +15,6 @@ pub struct DelayLevels(Vec<i64>);
 pub struct DelayLevelError {
     /// The level, from 1.
     pub level: usize,
-    /// Its text.
     pub item: String,
 }
 
@@ -35,7 +34,6 @@ impl DelayLevels {
             .map(Self)
     }
 
-    /// The highest level.
     #[must_use]
     pub fn max_level(&self) -> i32 {
         i32::try_from(self.0.len()).unwrap_or(i32::MAX)

@@ -7,9 +7,7 @@ use std::borrow::Cow;
 
 use sha2::{Digest, Sha256};
 
-/// Prefix of a group's retry topic.
 pub const RETRY_PREFIX: &str = "%RETRY%";
-/// Prefix of a group's dead-letter topic.
 pub const DLQ_PREFIX: &str = "%DLQ%";
 /// Prefix of a light message queue (LMQ).
 pub const LMQ_PREFIX: &str = "%LMQ%";
@@ -36,9 +34,7 @@ pub const TRANS_OP_HALF_TOPIC: &str = "RMQ_SYS_TRANS_OP_HALF_TOPIC";
 pub const TRANS_CHECK_MAX_TIME_TOPIC: &str = "TRANS_CHECK_MAX_TIME_TOPIC";
 /// Default topic of message traces.
 pub const TRACE_TOPIC: &str = "RMQ_SYS_TRACE_TOPIC";
-/// Topic of self tests.
 pub const SELF_TEST_TOPIC: &str = "SELF_TEST_TOPIC";
-/// Topic of events about moved offsets.
 pub const OFFSET_MOVED_TOPIC: &str = "OFFSET_MOVED_EVENT";
 /// Topic of a mini-MQ broker's journal. Clients can neither send to it nor read it.
 pub const JOURNAL_TOPIC: &str = "rmq_sys_MINIMQ_JOURNAL";
@@ -74,9 +70,7 @@ pub const BUILT_IN_GROUPS: [&str; 7] = [
     "CID_ONSAPI_PERMISSION",
     "CID_ONSAPI_OWNER",
 ];
-/// Default consumer group of clients.
 pub const DEFAULT_CONSUMER_GROUP: &str = "DEFAULT_CONSUMER";
-/// Default producer group of clients.
 pub const DEFAULT_PRODUCER_GROUP: &str = "DEFAULT_PRODUCER";
 /// Producer group of a client's internal messages.
 pub const CLIENT_INNER_PRODUCER_GROUP: &str = "CLIENT_INNER_PRODUCER";

@@ -17,7 +17,6 @@ pub const MAX_PROPERTIES_LEN: usize = 32_767;
 pub mod name {
     /// Index keys separated by blanks.
     pub const KEYS: &str = "KEYS";
-    /// The tag.
     pub const TAGS: &str = "TAGS";
     /// `true` or `false`: whether the broker waits for flush and replication before it answers.
     pub const WAIT: &str = "WAIT";
@@ -265,14 +264,12 @@ impl std::fmt::Debug for Properties<'_> {
 pub enum Soundness {
     /// UTF-8 without zero bytes.
     Sound,
-    /// Holds zero bytes.
     ZeroBytes {
         /// Position of the first one in the text.
         at: usize,
         /// Nothing but zero bytes follows.
         to_the_end: bool,
     },
-    /// Not UTF-8.
     NotUtf8 {
         /// Position in the text.
         at: usize,
@@ -342,7 +339,6 @@ pub struct PropertiesBuf {
 }
 
 impl PropertiesBuf {
-    /// An empty text.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -395,7 +391,6 @@ impl PropertiesBuf {
         self.ends_with_separator = false;
     }
 
-    /// The text so far.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.text
@@ -407,7 +402,6 @@ impl PropertiesBuf {
         Properties::new(&self.text)
     }
 
-    /// The text.
     #[must_use]
     pub fn into_string(self) -> String {
         self.text
@@ -419,26 +413,15 @@ impl PropertiesBuf {
 pub enum UserPropertyError {
     /// Name or value is empty or only white space.
     #[error("the name or value of a property can not be blank: name \"{name}\", value \"{value}\"")]
-    Blank {
-        /// Name of the property.
-        name: String,
-        /// Its value.
-        value: String,
-    },
+    Blank { name: String, value: String },
     /// The name is one of [`name::RESERVED`], or [`name::SEAL`].
     #[error("the property name \"{name}\" is used by the system, choose another")]
-    Reserved {
-        /// Name of the property.
-        name: String,
-    },
+    Reserved { name: String },
     /// Name or value contains byte 1 or 2, which would split the property.
     #[error(
         "property \"{name}\" holds the control character U+0001 or U+0002, which separates properties: remove it"
     )]
-    Separator {
-        /// Name of the property.
-        name: String,
-    },
+    Separator { name: String },
 }
 
 /// Checks a property that a user sets on a message.

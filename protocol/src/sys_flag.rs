@@ -12,9 +12,7 @@ pub mod message {
     pub const TRANSACTION_NONE: i32 = 0x0;
     /// A half message.
     pub const TRANSACTION_PREPARED: i32 = 0x4;
-    /// A committed message.
     pub const TRANSACTION_COMMIT: i32 = 0x8;
-    /// A rolled-back message.
     pub const TRANSACTION_ROLLBACK: i32 = 0xC;
     /// The record has an IPv6 address of the producer, which takes 20 bytes instead of 8.
     pub const BORN_HOST_V6: i32 = 0x10;
@@ -39,7 +37,6 @@ pub mod message {
         flag & !TRANSACTION_MASK | transaction & TRANSACTION_MASK
     }
 
-    /// Whether the body is compressed.
     #[must_use]
     pub fn is_compressed(flag: i32) -> bool {
         flag & COMPRESSED != 0

@@ -27,25 +27,19 @@ use crate::stream::{SocketOrPipe, Stream, uses_tls};
 use crate::task::Task;
 use crate::tls::{ClientTls, Connector, TlsError};
 
-/// Settings of a [`Client`].
 #[derive(Clone)]
 pub struct ClientConfig {
-    /// Limits of its connections.
     pub limits: Limits,
-    /// Time to connect.
     pub connect_timeout: Duration,
     /// The backoff after a failed attempt to connect. It doubles after each further failure.
     pub backoff_min: Duration,
-    /// The maximum backoff.
     pub backoff_max: Duration,
     /// The dead-peer timeout: the connection is closed when a call times out and the peer has sent nothing for this
     /// long after a request. Must exceed a broker's long-poll time, and the time for which a broker may be busy.
     pub silence: Duration,
     /// Encoding of all requests; `None`: each request states its own.
     pub serialize: Option<SerializeType>,
-    /// TLS settings.
     pub tls: ClientTls,
-    /// Signs each request.
     pub signer: Option<Arc<dyn RequestSigner>>,
 }
 
@@ -307,12 +301,10 @@ impl Client {
         }
     }
 
-    /// Closes all connections.
     pub fn close_all(&self) {
         self.inner.close_all();
     }
 
-    /// All open connections.
     pub fn connections(&self) -> Vec<Connection> {
         self.inner.registry.connections()
     }

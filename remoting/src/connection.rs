@@ -548,7 +548,6 @@ pub struct PendingCall {
 }
 
 impl PendingCall {
-    /// The connection on which the request was sent.
     pub fn connection(&self) -> &Connection {
         &self.connection
     }

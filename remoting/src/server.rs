@@ -43,9 +43,7 @@ pub struct ServerConfig {
     /// Addresses to listen on. Port 0 means a free port. All addresses share one service; [`Connection::listener`]
     /// tells them apart.
     pub addrs: Vec<SocketAddr>,
-    /// Limits of its connections.
     pub limits: Limits,
-    /// TLS settings.
     pub tls: ServerTls,
 }
 
@@ -131,7 +129,6 @@ impl<S: Service> Server<S> {
         &self.local_addrs
     }
 
-    /// Its TLS settings.
     pub fn tls(&self) -> ServerTls {
         self.inner.tls.clone()
     }

@@ -24,7 +24,6 @@ use super::users::{User, UserError, Users};
 /// later change can always disable the user or add a Deny rule.
 const MAX_ENTRY_BYTES_AFTER_GRANT: usize = MAX_COMMAND_BYTES - (4 << 10);
 
-/// The users of a catalog.
 pub struct CatalogUsers {
     /// All users. A user whose entry cannot be decoded is disabled, and can only be deleted.
     pub users: Users,
@@ -43,7 +42,6 @@ impl CatalogUsers {
         entries.map(|entry| entry.revision).max()
     }
 
-    /// Decodes the users of `catalog`.
     pub fn of(catalog: &Content) -> Self {
         let mut users = Users::default();
         let mut decode_error = None;

@@ -104,7 +104,6 @@ impl fmt::Debug for Caller {
     }
 }
 
-/// A refusal by access control.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{reason}")]
 pub struct Denied {

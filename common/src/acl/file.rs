@@ -116,7 +116,6 @@ impl RawAclFile {
 /// they are.
 #[derive(Debug, Clone, Default)]
 pub struct AccountUpdate {
-    /// The account.
     pub access_key: String,
     /// Its secret; needed for a new account.
     pub secret_key: Option<Secret>,

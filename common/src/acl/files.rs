@@ -45,10 +45,8 @@ pub enum AclFileError {
     NoFile(PathBuf),
 }
 
-/// An ACL file in use.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FileVersion {
-    /// The file.
     pub path: PathBuf,
     /// The file's data version. If no admin request has changed the file, the timestamp is when it was read, and the
     /// counter is 0.
@@ -58,7 +56,6 @@ pub struct FileVersion {
 /// Result of a check for changed files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Poll {
-    /// Nothing has changed.
     Unchanged,
     /// New rules are in force.
     Reloaded,

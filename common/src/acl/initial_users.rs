@@ -22,7 +22,6 @@ pub struct ConfiguredUsers {
 }
 
 impl ConfiguredUsers {
-    /// Whether the configuration names no user.
     pub fn is_empty(&self) -> bool {
         self.initial.is_none() && self.inner.is_none()
     }

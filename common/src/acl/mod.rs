@@ -102,11 +102,9 @@ pub struct AclSettings {
 /// The parts of a request that its check uses.
 #[derive(Debug, Clone, Copy)]
 pub struct Request<'a, F> {
-    /// Request code.
     pub code: i32,
     /// A closure that returns the request's header fields (`extFields`) in wire order. Called once or twice.
     pub fields: F,
-    /// The body's bytes.
     pub body: &'a [u8],
     /// Address of the sender's connection.
     pub peer: IpAddr,
@@ -126,10 +124,8 @@ pub enum Pass {
 /// Why a request is refused. The texts are those of 4.9.8; [`AclError::remark`] returns the whole remark.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AclError {
-    /// No `AccessKey`.
     #[error("No accessKey is configured")]
     NoAccessKey,
-    /// There is no such account.
     #[error("No acl config for {0}")]
     UnknownAccount(String),
     /// The signature is missing or wrong.
@@ -137,16 +133,9 @@ pub enum AclError {
     WrongSignature(String),
     /// Only admin accounts may do this.
     #[error("Need admin permission for request code={code}, but accessKey={access_key} is not")]
-    NeedsAdmin {
-        /// Request code.
-        code: i32,
-        /// The account.
-        access_key: String,
-    },
-    /// The account lacks a permission on a topic.
+    NeedsAdmin { code: i32, access_key: String },
     #[error("No default permission for topic:{0}")]
     NoTopicPermission(String),
-    /// The account lacks a permission on a group.
     #[error("No default permission for group:{0}")]
     NoGroupPermission(String),
 }

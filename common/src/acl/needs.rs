@@ -18,21 +18,16 @@ use super::right::{PlainRequirement, Right, Target};
 pub enum Resource<'a> {
     /// A topic of any kind.
     Topic(&'a str),
-    /// A consumer group.
     Group(&'a str),
 }
 
-/// A permission that a request needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Need<'a> {
-    /// The topic or group.
     pub resource: Resource<'a>,
-    /// The permission on it.
     pub permission: Permission,
 }
 
 impl<'a> Need<'a> {
-    /// The need to publish to a topic.
     #[must_use]
     pub const fn publish(topic: &'a str) -> Self {
         Self {
@@ -41,7 +36,6 @@ impl<'a> Need<'a> {
         }
     }
 
-    /// The need to subscribe to a topic.
     #[must_use]
     pub const fn subscribe(topic: &'a str) -> Self {
         Self {
@@ -50,7 +44,6 @@ impl<'a> Need<'a> {
         }
     }
 
-    /// The need to consume as a group.
     #[must_use]
     pub const fn consume_as(group: &'a str) -> Self {
         Self {

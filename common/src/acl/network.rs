@@ -38,7 +38,6 @@ impl Network {
         })
     }
 
-    /// Whether this address is in the block.
     #[must_use]
     pub fn contains(&self, address: IpAddr) -> bool {
         let (network_bits, width) = bits_of(self.address);

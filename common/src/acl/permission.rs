@@ -11,20 +11,15 @@ impl Permission {
     pub const DENY: Self = Self(1);
     /// Used only as a requirement: either PUB or SUB satisfies it.
     pub const ANY: Self = Self(2);
-    /// To publish.
     pub const PUB: Self = Self(4);
-    /// To subscribe.
     pub const SUB: Self = Self(8);
-    /// To publish and to subscribe.
     pub const PUB_SUB: Self = Self(12);
 
-    /// Wraps RocketMQ's permission byte.
     #[must_use]
     pub const fn from_byte(byte: u8) -> Self {
         Self(byte)
     }
 
-    /// Returns RocketMQ's permission byte.
     #[must_use]
     pub const fn byte(self) -> u8 {
         self.0

@@ -9,7 +9,6 @@ use super::permission::Permission;
 pub enum Target<'a> {
     /// A topic. Access to a retry or dead-letter topic is normally checked as access to its consumer group.
     Topic(&'a str),
-    /// A consumer group.
     Group(&'a str),
     /// The cluster of the server that receives the request.
     Cluster,
@@ -36,7 +35,6 @@ impl Actions {
     pub const GET: Self = Self(32);
     /// To see a name in a list.
     pub const LIST: Self = Self(64);
-    /// Every action.
     pub const ALL: Self = Self(127);
 
     /// The single actions, with their names in ACL 2.0.
@@ -50,19 +48,16 @@ impl Actions {
         (Self::LIST, "List"),
     ];
 
-    /// The actions of both sets.
     #[must_use]
     pub const fn or(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }
 
-    /// Whether the sets have an action in common.
     #[must_use]
     pub const fn intersects(self, other: Self) -> bool {
         self.0 & other.0 != 0
     }
 
-    /// The names of the actions in the set.
     pub fn names(self) -> impl Iterator<Item = &'static str> {
         Self::NAMED
             .into_iter()
@@ -90,7 +85,6 @@ pub enum PlainRequirement {
 /// One right that a request needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Right<'a> {
-    /// The resource that is accessed.
     pub target: Target<'a>,
     /// A user of ACL 2.0 needs any one of these actions.
     pub actions: Actions,

@@ -29,7 +29,6 @@ impl Rights {
     /// The rights of the server itself, and of every caller while access control is off.
     pub const UNLIMITED: Self = Self(None);
 
-    /// The rights of this caller.
     #[must_use]
     pub fn of(control: &Arc<AccessControl>, caller: Caller) -> Self {
         Self(Some(Arc::new((control.clone(), caller))))

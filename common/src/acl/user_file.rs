@@ -32,7 +32,6 @@ use super::{AccessControl, audit};
 use crate::atomic_file::write_private_with_backup;
 use crate::user_text;
 
-/// The name of the file.
 pub const USERS_FILE: &str = "users.json";
 /// The size limit of the JSON. Each change writes the whole file, and a list of all entries must fit into a frame.
 const MAX_LEN: usize = 8 << 20;

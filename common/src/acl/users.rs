@@ -253,12 +253,10 @@ impl Users {
         }
     }
 
-    /// Whether there is no user.
     pub fn is_empty(&self) -> bool {
         self.by_name.is_empty()
     }
 
-    /// Whether a user has this name.
     pub fn contains(&self, name: &str) -> bool {
         self.by_name.contains_key(name)
     }

@@ -78,7 +78,6 @@ pub(super) const RESERVED_LABELS: [&str; 37] = [
 pub struct Labels(Vec<(String, String)>);
 
 impl Labels {
-    /// All pairs of name and value.
     #[must_use]
     pub fn list(&self) -> &[(String, String)] {
         &self.0

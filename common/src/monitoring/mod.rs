@@ -256,7 +256,6 @@ impl Monitoring {
         }))
     }
 
-    /// The address of the HTTP server.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address

@@ -28,7 +28,6 @@ pub struct Series<'a> {
 
 /// A value of a series: `u64` is a counter, `i64` and `f64` are gauges.
 pub trait Figure {
-    /// The type of the metric.
     const TYPE: MetricType;
 
     /// Writes the value.
@@ -90,7 +89,6 @@ impl Figure for Quantile {
 /// A Prometheus histogram.
 #[derive(Debug, Clone)]
 pub struct Histogram {
-    /// Sum of all values.
     pub sum: f64,
     /// The buckets: each has its upper bound and its count, which is not cumulative. The last bound is infinite.
     pub classes: Vec<(f64, u64)>,

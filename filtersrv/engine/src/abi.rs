@@ -111,7 +111,6 @@ pub const ABSENT: i32 = -1;
 pub const BAD_POINTER: i32 = -2;
 /// The property is not a number of the requested type.
 pub const NOT_A_NUMBER: i32 = -3;
-/// The selector is unknown.
 pub const UNKNOWN_SELECTOR: i32 = -4;
 /// The compressed body is damaged, or too large when decompressed.
 pub const BODY_NOT_DECODABLE: i32 = -5;
@@ -122,9 +121,7 @@ pub mod text {
     pub const TOPIC: i32 = 0;
     /// The consumer group that the filter serves.
     pub const GROUP: i32 = 1;
-    /// Property `TAGS`.
     pub const TAGS: i32 = 2;
-    /// Property `KEYS`.
     pub const KEYS: i32 = 3;
     /// The unique key if there is one, otherwise the offset message id.
     pub const MESSAGE_ID: i32 = 4;
@@ -140,7 +137,6 @@ pub mod text {
 
 /// Selectors of `number`.
 pub mod number {
-    /// Queue of the topic.
     pub const QUEUE_ID: i32 = 0;
     /// Position in the queue.
     pub const QUEUE_OFFSET: i32 = 1;

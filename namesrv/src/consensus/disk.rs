@@ -30,7 +30,6 @@ pub trait Folder: Debug + Send + Sync {
     }
 }
 
-/// An open file in a `Folder`.
 pub trait LogFile: Debug + Send + Sync {
     /// The whole content.
     fn read(&self) -> io::Result<Vec<u8>>;
@@ -38,7 +37,6 @@ pub trait LogFile: Debug + Send + Sync {
     /// Writes all of `bytes`.
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
 
-    /// Truncates the file.
     fn truncate(&self, len: u64) -> io::Result<()>;
 
     /// Makes content and length durable.

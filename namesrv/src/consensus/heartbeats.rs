@@ -67,7 +67,6 @@ enum DuplicateStore {
     Concurrent,
 }
 
-/// Why a broker's report is refused.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
     /// Another live broker of the set has this `brokerId`.
@@ -76,9 +75,7 @@ pub enum Refused {
          this broker's address, both advertise it: check brokerIP1"
     )]
     Twice {
-        /// Name of the set.
         set: String,
-        /// The `brokerId`.
         id: i64,
         /// The other broker's address.
         addr: String,

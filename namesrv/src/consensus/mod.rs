@@ -76,7 +76,6 @@ use peers::{Peers, ServerId};
 use storage::StateMachine;
 
 openraft::declare_raft_types!(
-    /// The types of the name servers' log.
     pub(crate) Types:
         D = payload::AnyCommand,
         R = Result<(), payload::NotApplied>,

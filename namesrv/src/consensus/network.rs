@@ -101,7 +101,6 @@ pub struct Greeting {
     pub time_ms: Option<i64>,
 }
 
-/// Why there is no [`Greeting`].
 #[derive(Debug)]
 pub enum GreetingError {
     /// No answer came.

@@ -84,17 +84,14 @@ impl Peers {
         }
     }
 
-    /// The address of a name server.
     pub fn addr(&self, id: ServerId) -> Option<&str> {
         self.0.get(&id).map(String::as_str)
     }
 
-    /// All peers.
     pub fn iter(&self) -> impl Iterator<Item = (ServerId, &str)> {
         self.0.iter().map(|(id, addr)| (*id, addr.as_str()))
     }
 
-    /// The ids of all peers.
     pub fn ids(&self) -> impl Iterator<Item = ServerId> {
         self.0.keys().copied()
     }

@@ -15,7 +15,7 @@ pub const MAX_TEXT: usize = 255;
 #[serde(transparent)]
 pub struct Sets(BTreeMap<String, BrokerSet>);
 
-/// Brokers with one name, which hold the same messages. There is one master in an epoch.
+/// There is one master in an epoch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BrokerSet {
     /// Increases with each election of a master; 0 before the first.
@@ -30,7 +30,6 @@ pub struct BrokerSet {
     pub members: BTreeMap<i64, Member>,
 }
 
-/// A broker of a set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
     /// The id of its store: another store under the same `brokerId` is another member.
@@ -70,11 +69,9 @@ pub struct Command {
     pub epoch: i64,
     /// The version that the proposer saw.
     pub version: i64,
-    /// What changes.
     pub change: Change,
 }
 
-/// What a [`Command`] changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
     /// A broker joins, or its addresses or its store change. A broker whose store has changed leaves the in-sync set,
@@ -82,21 +79,16 @@ pub enum Change {
     Member {
         /// Its `brokerId`.
         id: i64,
-        /// The broker.
         member: Member,
     },
     /// The in-sync set changes; the master stays.
-    InSync {
-        /// The new set.
-        in_sync: BTreeSet<i64>,
-    },
+    InSync { in_sync: BTreeSet<i64> },
     /// An epoch begins.
     Elect {
         /// Its number, greater than all before.
         epoch: i64,
         /// The `brokerId` of its master.
         master: i64,
-        /// The new in-sync set.
         in_sync: BTreeSet<i64>,
     },
 }
@@ -127,12 +119,10 @@ pub enum Void {
 }
 
 impl Sets {
-    /// The set with this name.
     pub fn get(&self, name: &str) -> Option<&BrokerSet> {
         self.0.get(name)
     }
 
-    /// All sets with their names.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &BrokerSet)> {
         self.0.iter().map(|(name, set)| (name.as_str(), set))
     }
@@ -205,7 +195,6 @@ pub(super) fn is_valid_text(text: &str) -> bool {
 }
 
 impl BrokerSet {
-    /// The set's master, if it has one.
     pub fn master_member(&self) -> Option<&Member> {
         self.members.get(&self.master?)
     }

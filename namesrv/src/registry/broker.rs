@@ -10,7 +10,6 @@ use minimq_protocol::body::BrokerData;
 /// Broker id of a master. All other ids belong to slaves.
 pub const MASTER_ID: i64 = 0;
 
-/// A master and its slaves, which share a broker name.
 #[derive(Debug)]
 pub struct Broker {
     name: Arc<str>,
@@ -39,7 +38,6 @@ impl Broker {
         }
     }
 
-    /// The broker name.
     pub fn name(&self) -> &Arc<str> {
         &self.name
     }

@@ -8,29 +8,21 @@ use std::sync::Arc;
 pub enum Change {
     /// An address has registered, for the first time or again.
     AddressUp {
-        /// Cluster of the registration.
         cluster: Arc<str>,
-        /// Broker name.
         broker: Arc<str>,
-        /// Broker id.
         id: i64,
-        /// The address.
         addr: Arc<str>,
         /// The address from which slaves copy the log.
         ha_server_addr: Arc<str>,
     },
     /// A broker name has a new master address, or its first.
     Master {
-        /// Broker name.
         broker: Arc<str>,
-        /// The old address.
         from: Option<Arc<str>>,
-        /// The new address.
         to: Arc<str>,
     },
     /// A registration has added, changed or removed topics.
     Topics {
-        /// Broker name.
         broker: Arc<str>,
         /// The number of topics that no broker had before.
         created: usize,
@@ -43,14 +35,12 @@ pub enum Change {
     },
     /// The filter servers of a broker have changed.
     FilterServers {
-        /// The broker's address.
         addr: Arc<str>,
         /// The number of filter servers that it has now.
         count: usize,
     },
     /// A broker was silent for too long. Its connection must be closed.
     Expired {
-        /// The address.
         addr: Arc<str>,
         /// The id of the connection on which the broker last registered.
         connection: u64,
@@ -59,33 +49,25 @@ pub enum Change {
     },
     /// An address was removed.
     AddressDown {
-        /// The address.
         addr: Arc<str>,
         /// Each `(broker name, broker id)` under which the address was registered.
         was: Vec<(Arc<str>, i64)>,
     },
     /// The last address of a broker name was removed, and its queues with it.
     BrokerDown {
-        /// Broker name.
         broker: Arc<str>,
         /// The number of topics that had queues at this broker.
         topics: usize,
     },
     /// An unregistration was ignored, because the address has since registered on a newer connection.
-    LateUnregistration {
-        /// The address.
-        addr: Arc<str>,
-    },
-    /// A topic was deleted.
+    LateUnregistration { addr: Arc<str> },
     TopicDeleted {
-        /// Topic.
         topic: Arc<str>,
         /// If given, only at the brokers of this cluster.
         cluster: Option<Arc<str>>,
     },
     /// An administrator changed the permissions at a broker.
     Permission {
-        /// Broker name.
         broker: Arc<str>,
         /// Whether writing is allowed now.
         write: bool,

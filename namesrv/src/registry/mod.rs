@@ -37,7 +37,6 @@ pub use view::{Directory, UnitList, View};
 
 use route::{Queues, Routes};
 
-/// Limits and rules of the registry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rules {
     /// Topics of all brokers together.
@@ -100,7 +99,6 @@ struct DisplacedSlave {
 }
 
 impl Registry {
-    /// An empty registry.
     pub fn new(rules: Rules) -> Self {
         Self {
             rules,
@@ -108,7 +106,6 @@ impl Registry {
         }
     }
 
-    /// The view for readers.
     pub fn view(&self) -> &Arc<View> {
         &self.view
     }

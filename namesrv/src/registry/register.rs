@@ -16,9 +16,7 @@ const MAX_LOGGED_NAMES: usize = 10;
 /// The content of a `REGISTER_BROKER` request.
 #[derive(Debug, Clone, Copy)]
 pub struct Registration<'a> {
-    /// The broker's cluster.
     pub cluster: &'a str,
-    /// The broker name.
     pub broker: &'a str,
     /// Its address for clients, `ip:port`.
     pub addr: &'a str,
@@ -65,24 +63,18 @@ pub struct Registered {
     pub ha_server_addr: Option<Arc<str>>,
     /// For a slave: the address of its master.
     pub master_addr: Option<Arc<str>>,
-    /// What changed.
     pub changes: Vec<Change>,
 }
 
 /// Why a registration is refused. Nothing is changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
-    /// A required name is empty.
     #[error("the {0} is empty")]
     Empty(&'static str),
-    /// A name is too long.
     #[error("the {what} has {len} bytes, but {limit} are allowed")]
     NameTooLong {
-        /// Which name.
         what: &'static str,
-        /// Its length.
         len: usize,
-        /// The limit.
         limit: usize,
     },
     /// The registration has only one topic, and the other topics of this broker are unknown. If it were accepted,
@@ -90,34 +82,17 @@ pub enum Refused {
     #[error(
         "the registration contains one topic only, but {broker} at {addr} has not registered all of its topics yet"
     )]
-    PartOfUnknown {
-        /// The broker.
-        broker: String,
-        /// Its address.
-        addr: String,
-    },
-    /// There are too many broker addresses.
+    PartOfUnknown { broker: String, addr: String },
     #[error("{limit} brokers are registered, and no more are allowed (maxBrokers)")]
-    TooManyBrokers {
-        /// The limit.
-        limit: usize,
-    },
-    /// There are too many topics.
+    TooManyBrokers { limit: usize },
     #[error("there would be {count} topics, but {limit} are allowed (maxTopics)")]
     TooManyTopics {
         /// How many there would be.
         count: usize,
-        /// The limit.
         limit: usize,
     },
-    /// The broker has too many filter servers.
     #[error("the broker has {count} filter servers, but {limit} are allowed (maxFilterServers)")]
-    TooManyFilterServers {
-        /// How many.
-        count: usize,
-        /// The limit.
-        limit: usize,
-    },
+    TooManyFilterServers { count: usize, limit: usize },
 }
 
 impl Registry {

@@ -8,7 +8,6 @@ use super::{Broker, Change, Members, Registry, TopicQueue};
 /// broker with the same id at another address stays registered.
 #[derive(Debug, Clone, Copy)]
 pub struct Unregistration<'a> {
-    /// The broker's address.
     pub addr: &'a str,
     /// The id of this request's connection. Newer connections have higher ids.
     pub connection: u64,

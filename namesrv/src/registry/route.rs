@@ -16,11 +16,8 @@ use super::broker::Broker;
 /// The queues of a topic at one broker.
 #[derive(Debug, Clone)]
 pub struct TopicQueue {
-    /// The broker.
     pub broker: Arc<Broker>,
-    /// The number of readable queues.
     pub read_queue_nums: i32,
-    /// The number of writable queues.
     pub write_queue_nums: i32,
     /// Permission bits ([`minimq_protocol::perm`]).
     pub perm: i32,
@@ -102,12 +99,10 @@ impl Route {
         }
     }
 
-    /// The queues.
     pub fn queues(&self) -> &[TopicQueue] {
         &self.queues
     }
 
-    /// The entry of a broker.
     pub fn queue_of(&self, broker: &str) -> Option<&TopicQueue> {
         self.queues
             .iter()

@@ -46,12 +46,10 @@ pub enum UnitList {
 }
 
 impl View {
-    /// The route of a topic.
     pub fn route(&self, topic: &str) -> Option<Arc<Route>> {
         self.topics.get(topic).map(|route| route.clone())
     }
 
-    /// The number of topics.
     pub fn topic_count(&self) -> usize {
         self.topics.len()
     }

@@ -27,7 +27,6 @@ header! {
         secret_key: Option<&'a str> = b"secretKey",
         /// Client addresses whose requests need no signature.
         white_remote_address: Option<&'a str> = b"whiteRemoteAddress",
-        /// Whether the account is an administrator.
         admin: bool = b"admin" or false,
         /// The permission for topics not in `topic_perms`: `DENY`, `PUB`, `SUB` or `PUB|SUB`.
         default_topic_perm: Option<&'a str> = b"defaultTopicPerm",
@@ -41,7 +40,6 @@ header! {
 
     /// Request `DELETE_ACL_CONFIG` (51).
     pub struct DeleteAccessConfigRequest<'a> {
-        /// The name of the account to delete.
         access_key: &'a str = b"accessKey",
     }
 
@@ -51,11 +49,8 @@ header! {
         version: &'a str = b"version",
         /// JSON object: file path → DataVersion (4.9.3+).
         all_acl_file_version: Option<&'a str> = b"allAclFileVersion",
-        /// Broker name.
         broker_name: &'a str = b"brokerName",
-        /// The broker's address.
         broker_addr: &'a str = b"brokerAddr",
-        /// Cluster.
         cluster_name: &'a str = b"clusterName",
     }
 

@@ -6,13 +6,10 @@ use super::header;
 header! {
     /// Request `UPDATE_AND_CREATE_TOPIC` (17).
     pub struct CreateTopicRequest<'a> {
-        /// Topic.
         topic: &'a str = b"topic",
         /// Not used.
         default_topic: &'a str = b"defaultTopic",
-        /// The number of readable queues.
         read_queue_nums: i32 = b"readQueueNums",
-        /// The number of writable queues.
         write_queue_nums: i32 = b"writeQueueNums",
         /// Permission bits: 4 = read, 2 = write, 1 = may serve as a template for new topics.
         perm: i32 = b"perm",
@@ -20,7 +17,6 @@ header! {
         topic_filter_type: &'a str = b"topicFilterType",
         /// Flags of unit mode: 1 = unit topic, 2 = has unit subscriptions.
         topic_sys_flag: Option<i32> = b"topicSysFlag",
-        /// Ordered topic.
         order: bool = b"order" or false,
         /// Changes to the topic's attributes, joined by `,`: `+key=value` sets one, and `-key` removes one (5.x).
         attributes: Option<&'a str> = b"attributes",
@@ -34,25 +30,21 @@ header! {
 
     /// Request `GET_TOPIC_STATS_INFO` (202).
     pub struct GetTopicStatsInfoRequest<'a> {
-        /// Topic.
         topic: &'a str = b"topic",
     }
 
     /// Request `GET_CONSUMER_CONNECTION_LIST` (203).
     pub struct GetConsumerConnectionListRequest<'a> {
-        /// Consumer group.
         consumer_group: &'a str = b"consumerGroup",
     }
 
     /// Request `GET_PRODUCER_CONNECTION_LIST` (204).
     pub struct GetProducerConnectionListRequest<'a> {
-        /// Producer group.
         producer_group: &'a str = b"producerGroup",
     }
 
     /// Request `DELETE_SUBSCRIPTIONGROUP` (207).
     pub struct DeleteSubscriptionGroupRequest<'a> {
-        /// Consumer group.
         group_name: &'a str = b"groupName",
         /// Whether to delete the group's offsets too.
         remove_offset: bool = b"removeOffset" or false,
@@ -62,7 +54,6 @@ header! {
 
     /// Request `GET_CONSUME_STATS` (208).
     pub struct GetConsumeStatsRequest<'a> {
-        /// Consumer group.
         consumer_group: &'a str = b"consumerGroup",
         /// Only this topic.
         topic: Option<&'a str> = b"topic",
@@ -72,15 +63,12 @@ header! {
 
     /// Request `DELETE_TOPIC_IN_BROKER` (215).
     pub struct DeleteTopicRequest<'a> {
-        /// Topic.
         topic: &'a str = b"topic",
     }
 
     /// Resets a group's offsets. Sent to the broker (222), and by the broker to the group's clients (220).
     pub struct ResetOffsetRequest<'a> {
-        /// Topic.
         topic: &'a str = b"topic",
-        /// Consumer group.
         group: &'a str = b"group",
         /// The time to reset to, in ms since 1970, or −1 for the end of the queues.
         timestamp: i64 = b"timestamp",
@@ -95,9 +83,7 @@ header! {
     /// Queries the offsets that a group's clients hold. Sent to the broker (223), and by the broker to the clients
     /// (221).
     pub struct GetConsumerStatusRequest<'a> {
-        /// Topic.
         topic: &'a str = b"topic",
-        /// Consumer group.
         group: &'a str = b"group",
         /// Despite the name, the id of the one client to ask. If empty or absent, all clients are asked.
         client_addr: Option<&'a str> = b"clientAddr",
@@ -105,23 +91,18 @@ header! {
 
     /// Request `QUERY_TOPIC_CONSUME_BY_WHO` (300).
     pub struct QueryTopicConsumeByWhoRequest<'a> {
-        /// Topic.
         topic: &'a str = b"topic",
     }
 
     /// Request `QUERY_CONSUME_TIME_SPAN` (303).
     pub struct QueryConsumeTimeSpanRequest<'a> {
-        /// Topic.
         topic: &'a str = b"topic",
-        /// Consumer group.
         group: &'a str = b"group",
     }
 
     /// Request `GET_CONSUMER_RUNNING_INFO` (307), to the broker and relayed to the client.
     pub struct GetConsumerRunningInfoRequest<'a> {
-        /// Consumer group.
         consumer_group: &'a str = b"consumerGroup",
-        /// Client id.
         client_id: &'a str = b"clientId",
         /// Whether the client adds its thread stacks.
         jstack_enable: bool = b"jstackEnable" or false,
@@ -133,15 +114,12 @@ header! {
         filter_groups: Option<&'a str> = b"filterGroups",
         /// Group to compare with.
         compare_group: &'a str = b"compareGroup",
-        /// Topic.
         topic: &'a str = b"topic",
     }
 
     /// Request `CONSUME_MESSAGE_DIRECTLY` (309), to the broker and, with the message as body, relayed to the client.
     pub struct ConsumeMessageDirectlyResultRequest<'a> {
-        /// Consumer group.
         consumer_group: &'a str = b"consumerGroup",
-        /// Client id.
         client_id: Option<&'a str> = b"clientId",
         /// The message's offset id.
         msg_id: Option<&'a str> = b"msgId",
@@ -151,9 +129,7 @@ header! {
 
     /// Request `CLONE_GROUP_OFFSET` (314).
     pub struct CloneGroupOffsetRequest<'a> {
-        /// Group to copy from.
         src_group: &'a str = b"srcGroup",
-        /// Group to copy to.
         dest_group: &'a str = b"destGroup",
         /// Only this topic.
         topic: Option<&'a str> = b"topic",
@@ -177,9 +153,7 @@ header! {
 
     /// Request `QUERY_CONSUME_QUEUE` (321).
     pub struct QueryConsumeQueueRequest<'a> {
-        /// Topic.
         topic: Option<&'a str> = b"topic",
-        /// Queue.
         queue_id: i32 = b"queueId" or 0,
         /// The queue offset of the first entry to return.
         index: i64 = b"index" or 0,
@@ -191,13 +165,11 @@ header! {
 
     /// Request `GET_TOPIC_CONFIG` (351).
     pub struct GetTopicConfigRequest<'a> {
-        /// Topic.
         topic: &'a str = b"topic",
     }
 
     /// Request `GET_SUBSCRIPTIONGROUP_CONFIG` (352).
     pub struct GetSubscriptionGroupConfigRequest<'a> {
-        /// Consumer group.
         group: &'a str = b"group",
     }
 }

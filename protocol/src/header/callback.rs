@@ -17,13 +17,11 @@ header! {
         transaction_id: Option<&'a str> = b"transactionId",
         /// The offset id of the half message.
         offset_msg_id: Option<&'a str> = b"offsetMsgId",
-        /// Broker name.
         bname: Option<&'a str> = b"bname",
     }
 
     /// Request `NOTIFY_CONSUMER_IDS_CHANGED` (40): the group's members have changed, so the consumer should rebalance.
     pub struct NotifyConsumerIdsChangedRequest<'a> {
-        /// Consumer group.
         consumer_group: &'a str = b"consumerGroup",
     }
 
@@ -38,9 +36,7 @@ header! {
         default_topic: &'a str = b"defaultTopic",
         /// The queue count for auto-created topics, copied from the request that sent the reply.
         default_topic_queue_nums: i32 = b"defaultTopicQueueNums",
-        /// Queue.
         queue_id: i32 = b"queueId",
-        /// The message's system flags.
         sys_flag: i32 = b"sysFlag",
         /// When the reply was created, in ms since 1970 by its sender's clock.
         born_timestamp: i64 = b"bornTimestamp",

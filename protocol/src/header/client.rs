@@ -5,7 +5,6 @@ use super::header;
 header! {
     /// Request `UNREGISTER_CLIENT` (35). C++ clients send an empty text for a missing group.
     pub struct UnregisterClientRequest<'a> {
-        /// Client id.
         client_id: &'a str = b"clientID",
         /// The producer group that the client leaves.
         producer_group: Option<&'a str> = b"producerGroup",
@@ -15,13 +14,11 @@ header! {
 
     /// Request `GET_CONSUMER_LIST_BY_GROUP` (38).
     pub struct GetConsumerListByGroupRequest<'a> {
-        /// Consumer group.
         consumer_group: &'a str = b"consumerGroup",
     }
 
     /// Request `END_TRANSACTION` (37): commits or rolls back a half message. The remark may give a reason.
     pub struct EndTransactionRequest<'a> {
-        /// Producer group.
         producer_group: &'a str = b"producerGroup",
         /// Queue offset of the half message.
         tran_state_table_offset: i64 = b"tranStateTableOffset",
@@ -33,9 +30,7 @@ header! {
         from_transaction_check: bool = b"fromTransactionCheck" or false,
         /// The message's unique key.
         msg_id: &'a str = b"msgId",
-        /// Transaction id.
         transaction_id: Option<&'a str> = b"transactionId",
-        /// Broker name.
         bname: Option<&'a str> = b"bname",
     }
 

@@ -16,7 +16,6 @@ header! {
         group: Cow<'a, str> = b"group",
         /// Id of the leader, if there is one.
         controller_leader_id: Option<Cow<'a, str>> = b"controllerLeaderId",
-        /// Address of the leader.
         controller_leader_address: Option<Cow<'a, str>> = b"controllerLeaderAddress",
         /// Whether the answering name server is the leader.
         is_leader: bool = b"isLeader" or false,
@@ -31,7 +30,6 @@ header! {
         broker_name: &'a str = b"brokerName",
         /// The broker's id within the set.
         broker_id: i64 = b"brokerId",
-        /// Id of the broker's store.
         store_id: &'a str = b"storeId",
         /// The address at which clients reach the broker.
         broker_addr: &'a str = b"brokerAddr",
@@ -43,7 +41,6 @@ header! {
         newest_epoch: i64 = b"newestEpoch",
         /// The epoch of the last message in its log.
         log_epoch: i64 = b"logEpoch",
-        /// Where its log ends.
         log_end: i64 = b"logEnd",
         /// Whether its log has every message it acknowledged.
         intact: bool = b"intact",

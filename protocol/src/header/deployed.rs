@@ -13,7 +13,6 @@ header! {
     /// Requests `DEPLOY_FILTER` (31030), `DELETE_FILTER` (31031) and `GET_FILTER_MODULE` (31035). The module is the
     /// body of the deploy request, and of the answer to the get request.
     pub struct FilterVersionRequest<'a> {
-        /// The filter's name.
         name: &'a str = b"name",
         /// The version number, starting at 1.
         version: i32 = b"version",
@@ -21,9 +20,7 @@ header! {
 
     /// Request `DETACH_FILTER` (31033).
     pub struct DetachFilterRequest<'a> {
-        /// Consumer group.
         group: &'a str = b"group",
-        /// Topic.
         topic: &'a str = b"topic",
     }
 

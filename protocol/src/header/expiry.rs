@@ -14,7 +14,6 @@ header! {
     #[doc(hidden)]
     #[non_exhaustive]
     pub struct PreviewExpiryRequest<'a> {
-        /// Topic.
         topic: Option<&'a str> = b"topic",
         /// Changes to the topic's attributes: `+key=value` or `-key`, separated by commas.
         attributes: Option<&'a str> = b"attributes",

@@ -18,7 +18,6 @@ header! {
 
     /// Answer to `REGISTER_FILTER_SERVER` (301).
     pub struct RegisterFilterServerResponse<'a> {
-        /// The broker's name.
         broker_name: &'a str = b"brokerName",
         /// The broker's id. 0 is the master.
         broker_id: i64 = b"brokerId",
@@ -27,9 +26,7 @@ header! {
     /// Request `REGISTER_MESSAGE_FILTER_CLASS` (302), with which a consumer uploads a filter. The body is the filter's
     /// code.
     pub struct RegisterMessageFilterClassRequest<'a> {
-        /// Consumer group.
         consumer_group: &'a str = b"consumerGroup",
-        /// Topic.
         topic: &'a str = b"topic",
         /// Name of the filter.
         class_name: &'a str = b"className",

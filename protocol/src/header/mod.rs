@@ -53,7 +53,6 @@ pub use users::*;
 
 pub(crate) use macros::{header, header_fields};
 
-/// A typed header.
 pub trait Header<'a>: Sized {
     /// Reads the header in one pass over the fields. If a field is repeated, the last one counts.
     fn decode(ext: &'a ExtFields) -> Result<Self, HeaderError>;
@@ -64,7 +63,6 @@ pub trait Header<'a>: Sized {
 
 /// Receives the fields of typed headers: ext fields, or the output buffer in one of the two encodings.
 pub trait FieldSink {
-    /// Adds a field.
     fn put(&mut self, key: &str, value: &str);
 
     /// Adds a field whose name is known at compile time.

@@ -39,41 +39,32 @@ header! {
     pub struct PutKVConfigRequest<'a> {
         /// Namespace, e.g. `ORDER_TOPIC_CONFIG`.
         namespace: &'a str = b"namespace",
-        /// Key.
         key: &'a str = b"key",
-        /// Value.
         value: &'a str = b"value",
     }
 
     /// Request `GET_KV_CONFIG` (101).
     pub struct GetKVConfigRequest<'a> {
-        /// Namespace.
         namespace: &'a str = b"namespace",
-        /// Key.
         key: &'a str = b"key",
     }
 
     /// Answer to `GET_KV_CONFIG` (101).
     pub struct GetKVConfigResponse<'a> {
-        /// Value.
         value: Option<&'a str> = b"value",
     }
 
     /// Request `DELETE_KV_CONFIG` (102).
     pub struct DeleteKVConfigRequest<'a> {
-        /// Namespace.
         namespace: &'a str = b"namespace",
-        /// Key.
         key: &'a str = b"key",
     }
 
     /// Request `REGISTER_BROKER` (103).
     pub struct RegisterBrokerRequest<'a> {
-        /// Broker name.
         broker_name: &'a str = b"brokerName",
         /// Where clients reach it, `ip:port`.
         broker_addr: &'a str = b"brokerAddr",
-        /// Cluster.
         cluster_name: &'a str = b"clusterName",
         /// Where slaves fetch the log, `ip:port`.
         ha_server_addr: &'a str = b"haServerAddr",
@@ -89,17 +80,13 @@ header! {
     pub struct RegisterBrokerResponse<'a> {
         /// Where the slave fetches the log.
         ha_server_addr: Option<&'a str> = b"haServerAddr",
-        /// Its master.
         master_addr: Option<&'a str> = b"masterAddr",
     }
 
     /// Request `UNREGISTER_BROKER` (104).
     pub struct UnRegisterBrokerRequest<'a> {
-        /// Broker name.
         broker_name: &'a str = b"brokerName",
-        /// Its address.
         broker_addr: &'a str = b"brokerAddr",
-        /// Cluster.
         cluster_name: &'a str = b"clusterName",
         /// 0: master.
         broker_id: i64 = b"brokerId",
@@ -107,7 +94,6 @@ header! {
 
     /// Request `GET_ROUTEINFO_BY_TOPIC` (105).
     pub struct GetRouteInfoRequest<'a> {
-        /// Topic.
         topic: &'a str = b"topic",
         /// Whether the client requires standard JSON instead of Fastjson's dialect (4.9.4 and later).
         accept_standard_json_only: Option<bool> = b"acceptStandardJsonOnly",
@@ -115,7 +101,6 @@ header! {
 
     /// Request `WIPE_WRITE_PERM_OF_BROKER` (205).
     pub struct WipeWritePermOfBrokerRequest<'a> {
-        /// Broker name.
         broker_name: &'a str = b"brokerName",
     }
 
@@ -127,7 +112,6 @@ header! {
 
     /// Request `DELETE_TOPIC_IN_NAMESRV` (216).
     pub struct DeleteTopicFromNamesrvRequest<'a> {
-        /// Topic.
         topic: &'a str = b"topic",
         /// Deletes the topic only in this cluster.
         cluster_name: Option<&'a str> = b"clusterName",
@@ -135,23 +119,18 @@ header! {
 
     /// Request `GET_KVLIST_BY_NAMESPACE` (219).
     pub struct GetKVListByNamespaceRequest<'a> {
-        /// Namespace.
         namespace: &'a str = b"namespace",
     }
 
     /// Request `GET_TOPICS_BY_CLUSTER` (224).
     pub struct GetTopicsByClusterRequest<'a> {
-        /// Cluster.
         cluster: &'a str = b"cluster",
     }
 
     /// Request `QUERY_DATA_VERSION` (322).
     pub struct QueryDataVersionRequest<'a> {
-        /// Broker name.
         broker_name: &'a str = b"brokerName",
-        /// Its address.
         broker_addr: &'a str = b"brokerAddr",
-        /// Cluster.
         cluster_name: &'a str = b"clusterName",
         /// 0: master.
         broker_id: i64 = b"brokerId",
@@ -165,7 +144,6 @@ header! {
 
     /// Request `ADD_WRITE_PERM_OF_BROKER` (327).
     pub struct AddWritePermOfBrokerRequest<'a> {
-        /// Broker name.
         broker_name: &'a str = b"brokerName",
     }
 

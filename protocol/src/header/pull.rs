@@ -6,11 +6,8 @@ use super::header;
 header! {
     /// Request `PULL_MESSAGE` (11), for brokers and filter servers. Request `LITE_PULL_MESSAGE` (361) means the same.
     pub struct PullMessageRequest<'a> {
-        /// Consumer group.
         consumer_group: &'a str = b"consumerGroup",
-        /// Topic.
         topic: &'a str = b"topic",
-        /// Queue.
         queue_id: i32 = b"queueId",
         /// The queue offset to read from.
         queue_offset: i64 = b"queueOffset",
@@ -30,7 +27,6 @@ header! {
         expression_type: Option<&'a str> = b"expressionType",
         /// The maximum number of bytes to return (5.x).
         max_msg_bytes: Option<i32> = b"maxMsgBytes",
-        /// Broker name.
         bname: Option<&'a str> = b"bname",
     }
 
@@ -48,7 +44,6 @@ header! {
 
     /// Request `QUERY_MESSAGE` (12).
     pub struct QueryMessageRequest<'a> {
-        /// Topic.
         topic: &'a str = b"topic",
         /// A key of the message, or its unique id.
         key: &'a str = b"key",
@@ -72,15 +67,11 @@ header! {
 
     /// Request `QUERY_CONSUMER_OFFSET` (14).
     pub struct QueryConsumerOffsetRequest<'a> {
-        /// Consumer group.
         consumer_group: &'a str = b"consumerGroup",
-        /// Topic.
         topic: &'a str = b"topic",
-        /// Queue.
         queue_id: i32 = b"queueId",
         /// If false, the answer is `QUERY_NOT_FOUND` instead of offset 0 when no offset is stored (5.x).
         set_zero_if_not_found: Option<bool> = b"setZeroIfNotFound",
-        /// Broker name.
         bname: Option<&'a str> = b"bname",
     }
 
@@ -92,29 +83,22 @@ header! {
 
     /// Request `UPDATE_CONSUMER_OFFSET` (15).
     pub struct UpdateConsumerOffsetRequest<'a> {
-        /// Consumer group.
         consumer_group: &'a str = b"consumerGroup",
-        /// Topic.
         topic: &'a str = b"topic",
-        /// Queue.
         queue_id: i32 = b"queueId",
         /// Queue offset to consume next.
         commit_offset: i64 = b"commitOffset",
-        /// Broker name.
         bname: Option<&'a str> = b"bname",
     }
 
     /// Request `SEARCH_OFFSET_BY_TIMESTAMP` (29).
     pub struct SearchOffsetRequest<'a> {
-        /// Topic.
         topic: &'a str = b"topic",
-        /// Queue.
         queue_id: i32 = b"queueId",
         /// Store time, ms.
         timestamp: i64 = b"timestamp",
         /// `LOWER` or `UPPER` (5.x). Without it, the nearest message is found.
         boundary_type: Option<&'a str> = b"boundaryType",
-        /// Broker name.
         bname: Option<&'a str> = b"bname",
     }
 
@@ -126,11 +110,8 @@ header! {
 
     /// Request `GET_MAX_OFFSET` (30).
     pub struct GetMaxOffsetRequest<'a> {
-        /// Topic.
         topic: &'a str = b"topic",
-        /// Queue.
         queue_id: i32 = b"queueId",
-        /// Broker name.
         bname: Option<&'a str> = b"bname",
     }
 
@@ -142,11 +123,8 @@ header! {
 
     /// Request `GET_MIN_OFFSET` (31).
     pub struct GetMinOffsetRequest<'a> {
-        /// Topic.
         topic: &'a str = b"topic",
-        /// Queue.
         queue_id: i32 = b"queueId",
-        /// Broker name.
         bname: Option<&'a str> = b"bname",
     }
 
@@ -158,11 +136,8 @@ header! {
 
     /// Request `GET_EARLIEST_MSG_STORETIME` (32).
     pub struct GetEarliestMsgStoretimeRequest<'a> {
-        /// Topic.
         topic: &'a str = b"topic",
-        /// Queue.
         queue_id: i32 = b"queueId",
-        /// Broker name.
         bname: Option<&'a str> = b"bname",
     }
 

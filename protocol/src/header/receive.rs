@@ -23,9 +23,7 @@ pub const BEGIN_ONLY: &str = "beginOnly";
 header! {
     /// Request `POP_MESSAGE` (200050).
     pub struct PopMessageRequest<'a> {
-        /// Consumer group.
         consumer_group: &'a str = b"consumerGroup",
-        /// Topic.
         topic: &'a str = b"topic",
         /// Queue, or -1 for all.
         queue_id: i32 = b"queueId",
@@ -73,11 +71,8 @@ header! {
 
     /// Request `ACK_MESSAGE` (200051).
     pub struct AckMessageRequest<'a> {
-        /// Consumer group.
         consumer_group: &'a str = b"consumerGroup",
-        /// Topic.
         topic: &'a str = b"topic",
-        /// Queue.
         queue_id: i32 = b"queueId",
         /// Offset in the queue.
         offset: i64 = b"offset",
@@ -109,9 +104,7 @@ pub struct ReceiptHandle<'a> {
     pub invisible_time: i64,
     /// A copy of `PopMessageResponse::revive_qid`.
     pub revive_qid: i32,
-    /// The broker's name.
     pub broker_name: &'a str,
-    /// Queue.
     pub queue_id: i32,
     /// Offset in the queue.
     pub offset: i64,

@@ -9,13 +9,11 @@ header! {
     /// Request `GET_DEAD_LETTERS` (31005). The body of the answer has the queue offsets of the group's dead letters
     /// that are not handled, as [`ranges_text`] writes them.
     pub struct GetDeadLettersRequest<'a> {
-        /// Consumer group.
         group: &'a str = b"group",
     }
 
     /// Request `HANDLE_DEAD_LETTERS` (31006).
     pub struct HandleDeadLettersRequest<'a> {
-        /// Consumer group.
         group: &'a str = b"group",
         /// Queue offsets of the group's dead letters, as [`ranges_text`] writes them. Dead letters that are already
         /// handled are skipped.
@@ -32,11 +30,8 @@ header! {
 
     /// Request `MOVE_QUEUE_OFFSET` (31007).
     pub struct MoveQueueOffsetRequest<'a> {
-        /// Consumer group.
         group: &'a str = b"group",
-        /// Topic.
         topic: &'a str = b"topic",
-        /// Queue.
         queue_id: i32 = b"queueId",
         /// The group's current offset.
         from: i64 = b"from",

@@ -6,7 +6,6 @@ header! {
     /// Request `PURGE_TOPIC` (31070).
     #[non_exhaustive]
     pub struct PurgeTopicRequest<'a> {
-        /// Topic.
         topic: &'a str = b"topic",
         /// If set, purges only the messages stored before this time, in ms since 1970.
         before: Option<i64> = b"before",
@@ -45,7 +44,6 @@ header! {
     /// Request `RECOVER_EXPIRED_MESSAGES` (31075): makes expired messages that the archive still holds readable again.
     #[non_exhaustive]
     pub struct RecoverExpiredRequest<'a> {
-        /// Topic.
         topic: &'a str = b"topic",
         /// Raises the topic's retention time (`reserve.time`) to this number of hours.
         hours: Option<i64> = b"hours",

@@ -56,11 +56,9 @@ header! {
 
     /// Request `DESCRIBE_FOR_SDK` (31040). Without a topic and a group it only checks the account.
     pub struct DescribeForSdkRequest<'a> {
-        /// The topic to describe.
         topic: Option<&'a str> = b"topic",
         /// Whether to create that topic if the broker's settings allow it.
         creates: bool = b"create" or false,
-        /// The consumer group to describe.
         consumer_group: Option<&'a str> = b"consumerGroup",
         /// The type of the filter expression: `TAG` or `SQL92`.
         exp_type: Option<&'a str> = b"expType",

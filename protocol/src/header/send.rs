@@ -10,9 +10,7 @@ header! {
     /// (310), `SEND_BATCH_MESSAGE` (320) and `SEND_REPLY_MESSAGE_V2` (325) use names of one letter:
     /// [`SendMessageRequestV2`], [`SendMessageRequest::decode_for`].
     pub struct SendMessageRequest<'a> {
-        /// Producer group.
         producer_group: &'a str = b"producerGroup",
-        /// Topic.
         topic: &'a str = b"topic",
         /// The topic whose settings are used if the topic must be created, usually `TBW102`.
         default_topic: &'a str = b"defaultTopic",
@@ -20,7 +18,6 @@ header! {
         default_topic_queue_nums: i32 = b"defaultTopicQueueNums",
         /// Negative: the broker picks a write queue.
         queue_id: i32 = b"queueId",
-        /// The message's system flags.
         sys_flag: i32 = b"sysFlag",
         /// The sender's clock, ms.
         born_timestamp: i64 = b"bornTimestamp",
@@ -36,7 +33,6 @@ header! {
         max_reconsume_times: Option<i32> = b"maxReconsumeTimes",
         /// Whether the body is a batch. The broker goes by this field, not by the request code.
         batch: bool = b"batch" or false,
-        /// Broker name.
         bname: Option<&'a str> = b"bname",
     }
 
@@ -76,7 +72,6 @@ header! {
 
     /// Request `RECALL_MESSAGE` (370).
     pub struct RecallMessageRequest<'a> {
-        /// Group of the producer.
         producer_group: Option<&'a str> = b"producerGroup",
         /// Topic to which the message was sent.
         topic: &'a str = b"topic",
@@ -116,7 +111,6 @@ header! {
     pub struct ConsumerSendMsgBackRequest<'a> {
         /// Commit-log offset of the message.
         offset: i64 = b"offset",
-        /// Consumer group.
         group: &'a str = b"group",
         /// Negative: move the message to the dead-letter topic. 0: choose the delay by the number of deliveries.
         /// Otherwise: this delay level.
@@ -129,7 +123,6 @@ header! {
         unit_mode: bool = b"unitMode" or false,
         /// Overrides the group's retry limit, if the client's version is V3_4_9 or later.
         max_reconsume_times: Option<i32> = b"maxReconsumeTimes",
-        /// Broker name.
         bname: Option<&'a str> = b"bname",
     }
 }
@@ -259,7 +252,6 @@ impl SendMessageTemplate {
 /// A template together with the fields it leaves out. Writes the same as [`SendMessageRequestV2`].
 #[derive(Clone, Debug)]
 pub struct SendMessageFilled<'a> {
-    /// The common part.
     pub template: &'a SendMessageTemplate,
     /// The sender's clock, ms.
     pub born_timestamp: i64,

@@ -8,16 +8,13 @@ use super::writer::{Flavour, Writer};
 use super::{encode, reader};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A type that can be read from a [`Value`].
 pub trait FromValue: Sized {
     /// Returns `Ok(None)` where Java reads null: for `null`, an unresolved reference, an empty string instead of a
     /// number, and an unknown name of an enum.
     fn from_value(value: &Value<'_>) -> Result<Option<Self>, BodyError>;
 }
 
-/// A type that can be written as JSON.
 pub trait ToJson {
-    /// Writes the value.
     fn write(&self, writer: &mut Writer);
 
     /// Whether the value is null, so that an object omits the member.
@@ -31,7 +28,6 @@ pub trait ToJson {
     }
 }
 
-/// A type that can be written as the key of a map.
 pub trait WriteKey {
     /// Writes the key in the writer's flavour.
     fn write_key(&self, writer: &mut Writer);
@@ -42,7 +38,6 @@ pub trait WriteKey {
     }
 }
 
-/// A type that can be the key of a map.
 pub trait MapKey: WriteKey + Ord + Sized {
     /// Reads the key. `Ok(None)` skips the entry.
     fn from_key(key: &Value<'_>) -> Result<Option<Self>, BodyError>;

@@ -8,11 +8,9 @@ use thiserror::Error;
 pub struct JsonError {
     /// Byte offset in the text.
     pub at: usize,
-    /// What is wrong there.
     pub problem: Problem,
 }
 
-/// What is wrong with a JSON text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum Problem {
     /// The text ends inside a value.
@@ -27,15 +25,12 @@ pub enum Problem {
     /// There is text after the value.
     #[error("text after the end of the value")]
     Trailing,
-    /// Values are nested too deeply.
     #[error("nested more than {0} deep")]
     TooDeep(usize),
-    /// There are too many keys and values.
     #[error("more than {0} keys and values")]
     TooMany(usize),
 }
 
-/// Why a body could not be read.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum BodyError {
     /// The body is empty, blank, or `null`.
@@ -49,7 +44,6 @@ pub enum BodyError {
     Mismatch {
         /// Path of the value, such as `brokerDatas[1].brokerAddrs`; `body` for the outermost one.
         at: String,
-        /// The expected type.
         expected: &'static str,
         /// The actual value, shortened.
         found: String,

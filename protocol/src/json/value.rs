@@ -7,17 +7,13 @@ use std::borrow::Cow;
 /// A parsed JSON value. Strings borrow from the text where they contain no escapes.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Value<'a> {
-    /// `null`.
     Null,
-    /// `true` or `false`.
     Bool(bool),
     /// A number that fits an `i64`.
     Integer(i64),
     /// Any other number, as it was written.
     Decimal(Cow<'a, str>),
-    /// A string.
     Text(Cow<'a, str>),
-    /// An array.
     Array(Vec<Value<'a>>),
     /// An object. Keeps the order of the text, and repeated members. Most keys are texts, but Java also writes
     /// numbers and objects as keys.
@@ -36,7 +32,6 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// The text, if this is a string.
     pub fn as_text(&self) -> Option<&str> {
         match self {
             Value::Text(text) => Some(text),
@@ -76,7 +71,6 @@ fn shorten(text: &str) -> String {
     }
 }
 
-/// The members of an object.
 #[derive(Debug, Clone, Copy)]
 pub struct Members<'v, 'a>(pub(super) &'v [(Value<'a>, Value<'a>)]);
 

@@ -43,7 +43,6 @@ impl Writer {
         }
     }
 
-    /// The flavour this writer was made for.
     pub fn flavour(&self) -> Flavour {
         self.flavour
     }
@@ -200,7 +199,6 @@ impl ObjectWriter<'_> {
         value.write(self.writer);
     }
 
-    /// Ends the object.
     pub fn end(self) {
         self.writer.indent_level -= 1;
         if self.writer.indented && !self.empty {

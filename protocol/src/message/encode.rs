@@ -11,12 +11,10 @@ use crate::sys_flag::message::{BORN_HOST_V6, STORE_HOST_V6};
 /// The length of a record's head (everything before the body), if both hosts have IPv6 addresses.
 const MAX_HEAD_LEN: usize = body_at(BORN_HOST_V6 | STORE_HOST_V6);
 
-/// The content of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordFields<'a> {
     /// Topic, at most 127 bytes.
     pub topic: &'a str,
-    /// Queue of the topic.
     pub queue_id: i32,
     /// The application's flag.
     pub flag: i32,
@@ -42,13 +40,11 @@ pub struct RecordFields<'a> {
     pub body_crc: i32,
     /// Body as it is to be stored.
     pub body: &'a [u8],
-    /// Properties text.
     pub properties: &'a [u8],
     /// Properties to append, with one separator in between: those of a batch's request, or the broker's own.
     pub appended_properties: &'a [u8],
 }
 
-/// Why a record cannot be written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EncodeError {
     /// The topic is too long for its length field.

@@ -150,7 +150,6 @@ pub enum MessageError {
         /// The field that does not fit.
         part: &'static str,
     },
-    /// The topic is not UTF-8.
     #[error("the topic of the message of {size} bytes is not UTF-8")]
     TopicNotUtf8 {
         /// Bytes of the record.

@@ -26,7 +26,6 @@ setting! {
     /// A counter of user deletions. The catalog records the revision at which each entry last changed, so this entry
     /// shows when a user was last deleted.
     pub struct UserDeletions: UserDeletions {
-        /// The number of deletions.
         count: i64 = "count";
     }
 }
@@ -35,7 +34,6 @@ setting! {
     /// The accounts with which the brokers of one broker set (a master and its slaves) sign their requests. No other
     /// set may change these accounts, because that would stop this set's replication.
     pub struct Signers: Signers {
-        /// The account names.
         accounts: BTreeSet<String> = "accounts";
     }
 }

@@ -25,13 +25,11 @@ wire_enum! {
 }
 
 setting! {
-    /// A broker set.
     pub struct SetEntry: Set {
         /// Whether a standby copies the set, so that its absence is a problem.
         has_standby: bool = "hasStandby";
         /// Whether the set refuses new messages.
         sealed: bool = "sealed";
-        /// The lifecycle state.
         state: SetState = "state";
         /// Whether the set's store was replaced by an empty one, so that its former messages cannot be counted.
         wiped: bool = "wiped";
@@ -179,7 +177,6 @@ setting! {
         from: Placements = "from";
         /// A random id of the tool that runs the resize.
         owner: i64 = "owner";
-        /// The current step.
         step: ResizeStep = "step";
         /// The placements after the resize.
         to: Placements = "to";
@@ -189,7 +186,6 @@ setting! {
 setting! {
     /// A topic. A retry or dead-letter topic has only attributes, because each set creates it on first use.
     pub struct TopicEntry: Topic {
-        /// Its attributes.
         attributes: Attributes = "attributes";
         /// The sets that have deleted only their own copy of the topic since this entry was last changed. Unlike a
         /// cluster-wide deletion, that leaves no tombstone.
@@ -202,7 +198,6 @@ setting! {
         /// The fixed queue counts for ordered producers, such as `broker-a:4;broker-b:4`. Only name servers write this
         /// field.
         order: Option<String> = "order";
-        /// The resize in progress, if any.
         resize: Option<Resize> = "resize";
         /// The topic's placement at each set that has it.
         sets: Placements = "sets";

@@ -46,7 +46,6 @@ impl FilterEntry {
 setting! {
     /// Attaches a filter version to a consumer group and topic.
     pub struct AttachmentEntry: Attachment {
-        /// The filter's name.
         filter: String = "filter";
         /// SHA-256 of its module.
         hash: String = "hash";
@@ -54,7 +53,6 @@ setting! {
         on_error: String = "onError";
         /// What the filter reads as its parameters. They may hold a secret.
         parameters: BTreeMap<String, String> = "parameters";
-        /// The filter's version.
         version: i32 = "version";
     }
 }
