@@ -43,7 +43,8 @@ crate::config! {
         max_waiting: usize = 100_000, "grpcMaxWaitingReceives", range(1..=10_000_000);
         /// Maximum total size of the requests that the proxy has not answered yet, with unpacked bodies. Responses that
         /// clients have not read yet may have as much again.
-        max_pending_bytes: ByteSize = ByteSize::mib(256), "grpcMaxPendingBytes", range(ByteSize(1 << 16)..=ByteSize(1 << 40));
+        max_pending_bytes: ByteSize = ByteSize::mib(256), "grpcMaxPendingBytes",
+            range(ByteSize(1 << 16)..=ByteSize(1 << 40));
     }
 }
 

@@ -56,7 +56,8 @@ minimq_common::config! {
         /// Time limit for the start of an instance (start function, _initialize and init together), ms.
         filter_start_timeout: u64 = 100, "filterStartTimeout", range(1..=10_000);
         /// Largest module in its binary form.
-        max_filter_module_size: ByteSize = ByteSize::mib(4), "maxFilterModuleSize", range(ByteSize(8)..=ByteSize(64 << 20));
+        max_filter_module_size: ByteSize = ByteSize::mib(4), "maxFilterModuleSize",
+            range(ByteSize(8)..=ByteSize(64 << 20));
         /// Most functions of a module.
         max_filter_functions: usize = 10_000, "maxFilterFunctions", range(1..=1_000_000);
         /// Most bytes of code in one function.
@@ -140,15 +141,19 @@ minimq_common::config! {
         /// RocketMQ's folder, below which `conf/plain_acl.yml` may be. Default: `ROCKETMQ_HOME`.
         rocketmq_home: Option<PathBuf> = None, "rocketmqHome";
         /// Size from which on bodies are compressed in answers, bytes.
-        compress_msg_body_over_howmuch: i64 = 8192, "compressMsgBodyOverHowmuch", ignored("messages pass through as the broker stored them");
+        compress_msg_body_over_howmuch: i64 = 8192, "compressMsgBodyOverHowmuch",
+            ignored("messages pass through as the broker stored them");
         /// Compression level.
         zip_compress_level: i64 = 5, "zipCompressLevel", ignored("messages pass through as the broker stored them");
         /// Outgoing calls.
-        fs_server_async_semaphore_value: i64 = 2048, "fsServerAsyncSemaphoreValue", ignored("maxPulls limits the number of pulls");
+        fs_server_async_semaphore_value: i64 = 2048, "fsServerAsyncSemaphoreValue",
+            ignored("maxPulls limits the number of pulls");
         /// Callback threads.
-        fs_server_callback_executor_threads: i64 = 64, "fsServerCallbackExecutorThreads", ignored("filterThreads is the number of threads that run filters");
+        fs_server_callback_executor_threads: i64 = 64, "fsServerCallbackExecutorThreads",
+            ignored("filterThreads is the number of threads that run filters");
         /// Request threads.
-        fs_server_worker_threads: i64 = 64, "fsServerWorkerThreads", ignored("requests run on their connection's task; there are no thread pools");
+        fs_server_worker_threads: i64 = 64, "fsServerWorkerThreads",
+            ignored("requests run on their connection's task; there are no thread pools");
     }
     with {
         /// TLS towards other servers.

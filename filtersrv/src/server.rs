@@ -210,7 +210,12 @@ impl State {
             tokio::time::sleep(period).await;
             self.deployed.remove_idle(expiry);
             for filter in self.registry.lock().expire(expiry, Instant::now()) {
-                tracing::info!(key = %filter.key, class = %filter.class_name, hash = %filter.hash(), "filter unused, forgotten");
+                tracing::info!(
+                    key = %filter.key,
+                    class = %filter.class_name,
+                    hash = %filter.hash(),
+                    "filter unused, forgotten"
+                );
             }
         }
     }

@@ -108,7 +108,8 @@ minimq_common::config! {
         tls_trust: Option<PathBuf> = None, "tls.server.trustCertPath";
 
         /// Name of the name servers that agree.
-        controller_group: String = String::new(), "controllerDLegerGroup", ignored("the name servers in controllerDLegerPeers are the group");
+        controller_group: String = String::new(), "controllerDLegerGroup",
+            ignored("the name servers in controllerDLegerPeers are the group");
 
         /// RocketMQ's folder, below which `conf/plain_acl.yml` may be. Default: `ROCKETMQ_HOME`.
         rocketmq_home: Option<PathBuf> = None, "rocketmqHome";
@@ -117,27 +118,34 @@ minimq_common::config! {
         /// Answer unknown topics from the name servers of another environment.
         cluster_test: bool = false, "clusterTest", ignored("there is no cluster-test mode");
         /// Codec threads.
-        server_worker_threads: i64 = 8, "serverWorkerThreads", ignored("requests run on their connection's task; there are no thread pools");
+        server_worker_threads: i64 = 8, "serverWorkerThreads",
+            ignored("requests run on their connection's task; there are no thread pools");
         /// Callback threads.
-        server_callback_executor_threads: i64 = 0, "serverCallbackExecutorThreads", ignored("requests run on their connection's task; there are no thread pools");
+        server_callback_executor_threads: i64 = 0, "serverCallbackExecutorThreads",
+            ignored("requests run on their connection's task; there are no thread pools");
         /// I/O threads.
-        server_selector_threads: i64 = 3, "serverSelectorThreads", ignored("requests run on their connection's task; there are no thread pools");
+        server_selector_threads: i64 = 3, "serverSelectorThreads",
+            ignored("requests run on their connection's task; there are no thread pools");
         /// Outgoing one-way calls.
-        server_oneway_semaphore_value: i64 = 256, "serverOnewaySemaphoreValue", ignored("the name server sends no requests");
+        server_oneway_semaphore_value: i64 = 256, "serverOnewaySemaphoreValue",
+            ignored("the name server sends no requests");
         /// Outgoing calls.
-        server_async_semaphore_value: i64 = 64, "serverAsyncSemaphoreValue", ignored("the name server sends no requests");
+        server_async_semaphore_value: i64 = 64, "serverAsyncSemaphoreValue",
+            ignored("the name server sends no requests");
         /// Send buffer of a socket.
         server_socket_snd_buf_size: i64 = 0, "serverSocketSndBufSize", ignored("the kernel sizes socket buffers");
         /// Receive buffer of a socket.
         server_socket_rcv_buf_size: i64 = 0, "serverSocketRcvBufSize", ignored("the kernel sizes socket buffers");
         /// Buffered bytes at which writing pauses.
-        write_buffer_high_water_mark: i64 = 0, "writeBufferHighWaterMark", ignored("the transport has limits of its own");
+        write_buffer_high_water_mark: i64 = 0, "writeBufferHighWaterMark",
+            ignored("the transport has limits of its own");
         /// Buffered bytes at which writing continues.
         write_buffer_low_water_mark: i64 = 0, "writeBufferLowWaterMark", ignored("the transport has limits of its own");
         /// Connections the kernel holds until they are accepted.
         server_socket_backlog: i64 = 1024, "serverSocketBacklog", ignored("it is always 1024");
         /// Pooled buffers.
-        server_pooled_byte_buf_allocator_enable: bool = true, "serverPooledByteBufAllocatorEnable", ignored("buffers are always pooled");
+        server_pooled_byte_buf_allocator_enable: bool = true, "serverPooledByteBufAllocatorEnable",
+            ignored("buffers are always pooled");
         /// Native selector.
         use_epoll_native_selector: bool = false, "useEpollNativeSelector", ignored("epoll is always used");
     }

@@ -87,7 +87,10 @@ macro_rules! body {
             $( $(#[$field_attribute])* pub $field: $type, )*
         }
 
-        const _: () = assert!($crate::body::in_order(&[$($json),*]), "fields must stand in the order of their JSON names");
+        const _: () = assert!(
+            $crate::body::in_order(&[$($json),*]),
+            "fields must stand in the order of their JSON names"
+        );
 
         impl Default for $name {
             fn default() -> Self {

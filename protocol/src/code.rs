@@ -107,7 +107,8 @@ codes! {
         INVOKE_BROKER_TO_RESET_OFFSET = 222, [Changes, Admin, Audited], "B: sends 220 to a group.";
         INVOKE_BROKER_TO_GET_CONSUMER_STATUS = 223, [], "B: sends 221 to a group.";
         GET_TOPICS_BY_CLUSTER = 224, [ToNameServer], "N: topics of a cluster.";
-        UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST = 225, [Changes, Admin, Audited], "B: 200 for several groups, for tools of 5.x.";
+        UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST = 225, [Changes, Admin, Audited],
+            "B: 200 for several groups, for tools of 5.x.";
         QUERY_TOPIC_CONSUME_BY_WHO = 300, [], "B: groups that consume a topic.";
         REGISTER_FILTER_SERVER = 301, [Admin, Audited, ServedEarly, ServersOnly], "B: \"I filter for you\".";
         REGISTER_MESSAGE_FILTER_CLASS = 302, [Changes, ToFilterServer], "F: uploads a filter.";
@@ -141,12 +142,15 @@ codes! {
         GET_TOPIC_CONFIG = 351, [], "B: one topic's settings, for tools of 5.x.";
         GET_SUBSCRIPTIONGROUP_CONFIG = 352, [], "B: one group's settings, for tools of 5.x.";
         LITE_PULL_MESSAGE = 361, [Traffic, LongPoll], "B: as 11, from 5.x lite pull consumers.";
-        RECALL_MESSAGE = 370, [Changes, Traffic, ForSdks, Forwarded, RemovesMessages], "B: a timed message must not be delivered, as in 5.x.";
+        RECALL_MESSAGE = 370, [Changes, Traffic, ForSdks, Forwarded, RemovesMessages],
+            "B: a timed message must not be delivered, as in 5.x.";
         QUERY_ASSIGNMENT = 400, [Traffic], "B: the queues of a member, and whether it pulls or receives, as in 5.x.";
-        SET_MESSAGE_REQUEST_MODE = 401, [Changes, Admin, Audited], "B: whether stock consumers of a group pull or receive, as in 5.x.";
+        SET_MESSAGE_REQUEST_MODE = 401, [Changes, Admin, Audited],
+            "B: whether stock consumers of a group pull or receive, as in 5.x.";
         GET_BROKER_HA_STATUS = 907, [ServedEarly], "B: how far its slaves are, or its own copy; for tools of 5.x.";
         CONTROLLER_GET_METADATA_INFO = 1005, [ToNameServer], "N: which name server leads the others; for tools of 5.x.";
-        CONTROLLER_GET_SYNC_STATE_DATA = 1006, [ToNameServer], "N: master and in-sync set of brokers; for tools of 5.x.";
+        CONTROLLER_GET_SYNC_STATE_DATA = 1006, [ToNameServer],
+            "N: master and in-sync set of brokers; for tools of 5.x.";
         CLEAN_BROKER_DATA = 1011, [Changes, ToSelectedServer], "N: removes a broker from its set; for tools of 5.x.";
         AUTH_CREATE_USER = 3001, [Changes, Audited], "B: creates a user of ACL 2.0.";
         AUTH_UPDATE_USER = 3002, [Changes, Audited], "B: changes a user.";
@@ -175,7 +179,8 @@ codes! {
         ELECT_MASTER = 31022, [Changes, Admin, Audited, ServedEarlyToSet, ToSelectedServer], "B N, our own: become \
             master, to a slave; elect a master, to the leading name server.";
         AGREE = 31023, [ServersOnly], "N, our own: name servers agree among themselves.";
-        HAND_OVER = 31024, [Admin, Audited, ServedEarlyToSet, ServersOnly], "B, our own: a slave asks its master for its place.";
+        HAND_OVER = 31024, [Admin, Audited, ServedEarlyToSet, ServersOnly],
+            "B, our own: a slave asks its master for its place.";
         DEPLOY_FILTER = 31030, [Changes, Admin, Audited], "B, our own: stores a version of a filter.";
         DELETE_FILTER = 31031, [Changes, Admin, Audited], "B, our own: deletes a version of a filter.";
         ATTACH_FILTER = 31032, [Changes, Admin, Audited], "B, our own: makes a group consume a topic through a filter.";
@@ -199,13 +204,15 @@ codes! {
         SELECT_SERVER = 31063, [], "Gateway, our own: this connection is to lead to the server with that inner \
             address.";
         GET_TOPOLOGY = 31064, [ServersOnly], "N, our own: all brokers and filter servers, for gateways.";
-        PURGE_TOPIC = 31070, [Changes, Admin, Audited, RemovesMessages], "B, our own: removes a topic's messages, or those before a time.";
+        PURGE_TOPIC = 31070, [Changes, Admin, Audited, RemovesMessages],
+            "B, our own: removes a topic's messages, or those before a time.";
         GET_ARCHIVE_STATUS = 31071, [], "B, our own: the state of its archive, and how far back topics reach.";
         VERIFY_ARCHIVE = 31072, [Admin, Audited], "B, our own: reads and checks some segments of its archive.";
         ADOPT_ARCHIVE = 31073, [Changes, Admin, Audited], "B, our own: becomes the owner of its archive.";
         FIND_ARCHIVE_ORPHANS = 31074, [Changes, Admin, Audited], "B, our own: lists or removes objects of its archive \
             that it does not use.";
-        RECOVER_EXPIRED_MESSAGES = 31075, [Changes, Admin, Audited], "B, our own: brings back expired messages that its archive still has.";
+        RECOVER_EXPIRED_MESSAGES = 31075, [Changes, Admin, Audited],
+            "B, our own: brings back expired messages that its archive still has.";
         PREVIEW_EXPIRY = 31080, [], "B, our own: what a change of a topic or a setting would let expire.";
         UPDATE_ACCOUNT_QUOTA = 31085, [Changes, Admin, Audited], "B, our own: changes the quotas of an account.";
         GET_QUOTAS = 31086, [], "B, our own: all quotas, and how they are used.";
@@ -216,7 +223,8 @@ codes! {
         GET_CATALOG_STATUS = 31103, [ToNameServer], "N, our own: the size of a catalog, and what each broker set has \
             applied.";
         GET_CATALOG_STANDING = 31110, [ServedEarly], "B, our own: how it stands to its cluster's catalog.";
-        GET_SET_SETTINGS = 31111, [Admin, Audited, ServedEarly], "B, our own: its settings as entries of a catalog, with the passwords.";
+        GET_SET_SETTINGS = 31111, [Admin, Audited, ServedEarly],
+            "B, our own: its settings as entries of a catalog, with the passwords.";
         JOIN_CATALOG = 31112, [Admin, Audited], "B, our own: its set follows the catalog from now on.";
         COUNT_REMAINS = 31125, [], "B, our own: what would be lost without its set, or without some of its queues.";
         GET_BROKER_FINGERPRINT = 31130, [], "B, our own: what tells it from other brokers with its name and address. \
@@ -227,7 +235,8 @@ codes! {
         POP_MESSAGE = 200050, [Traffic, ForSdks, LongPoll], "B: receives messages, which are then invisible for the \
             group, as in 5.x.";
         ACK_MESSAGE = 200051, [Traffic, ForSdks, Forwarded], "B: acknowledges a received message.";
-        CHANGE_MESSAGE_INVISIBLETIME = 200053, [Traffic, ForSdks, Forwarded], "B: sets when a received message comes again.";
+        CHANGE_MESSAGE_INVISIBLETIME = 200053, [Traffic, ForSdks, Forwarded],
+            "B: sets when a received message comes again.";
         BATCH_ACK_MESSAGE = 200151, [Traffic, ForSdks, Forwarded], "B: acknowledges several received messages.";
     }
 }

@@ -146,7 +146,10 @@ proptest! {
     }
 
     #[test]
-    fn every_speed_reads_back(consume_tps in any::<f64>().prop_filter("finite", |number| number.is_finite()), table in offsets()) {
+    fn every_speed_reads_back(
+        consume_tps in any::<f64>().prop_filter("finite", |number| number.is_finite()),
+        table in offsets()
+    ) {
         let row = |(queue, offset)| (queue, OffsetWrapper { broker_offset: offset, ..OffsetWrapper::default() });
         let body = ConsumeStats { consume_tps, offset_table: table.into_iter().map(row).collect() };
         reads_back!(body, ConsumeStats);

@@ -107,7 +107,9 @@ proptest! {
             ..fields
         };
         prop_assert_eq!(view.fields(), read);
-        let pairs = |text| Properties::from_bytes(text).iter_bytes().map(|(n, v)| (n.to_vec(), v.to_vec())).collect::<Vec<_>>();
+        let pairs = |text| {
+            Properties::from_bytes(text).iter_bytes().map(|(n, v)| (n.to_vec(), v.to_vec())).collect::<Vec<_>>()
+        };
         let (first, second) = &message.properties;
         prop_assert_eq!(pairs(&joined), [pairs(first), pairs(second)].concat());
         property::records_are_read_or_refused(&encoded);
@@ -202,13 +204,19 @@ proptest! {
     }
 
     #[test]
-    fn the_time_in_a_unique_key_comes_back(now in 1_500_000_000_000_i64..2_500_000_000_000, later in 1..86_400_000_i64) {
+    fn the_time_in_a_unique_key_comes_back(
+        now in 1_500_000_000_000_i64..2_500_000_000_000,
+        later in 1..86_400_000_i64
+    ) {
         let key = UniqueKeyGenerator::new(IpAddr::from([10, 0, 0, 9]), 1, 2, TimeZone::UTC).next(now);
         prop_assert_eq!(UniqueKey::parse(&key).unwrap().near_time(now + later, &TimeZone::UTC), Some(now));
     }
 
     #[test]
-    fn bodies_come_back_from_every_compression(body in vec(prop_oneof![Just(b'a'), any::<u8>()], 0..2000), level in 1..10) {
+    fn bodies_come_back_from_every_compression(
+        body in vec(prop_oneof![Just(b'a'), any::<u8>()], 0..2000),
+        level in 1..10
+    ) {
         for kind in [CompressionType::Zlib, CompressionType::Lz4, CompressionType::Zstd] {
             let compressed = kind.compress(&body, level).unwrap();
             prop_assert_eq!(&kind.decompress(&compressed, body.len()).unwrap(), &body);

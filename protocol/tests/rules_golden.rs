@@ -349,7 +349,10 @@ fn bodies_compressed_by_java_inflate_and_ours_do_too() {
         assert_eq!(kind.decompress(&ours, LIMIT).unwrap(), plain, "{row:?}");
         if let Some(less) = plain.len().checked_sub(1) {
             assert!(
-                matches!(kind.decompress(&compressed, less), Err(CompressionError::TooLarge { limit }) if limit == less),
+                matches!(
+                    kind.decompress(&compressed, less),
+                    Err(CompressionError::TooLarge { limit }) if limit == less
+                ),
                 "{row:?}"
             );
         }

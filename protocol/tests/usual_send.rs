@@ -94,7 +94,10 @@ fn other_forms_are_left_to_the_general_parser() {
 
 /// What is put into a header to damage it.
 static PIECES: LazyLock<Vec<&[u8]>> = LazyLock::new(|| {
-    let texts = r#"" \ , : } { - 0 2 9 a i ä true \u0001 \ud800 \n "b":"other", "i":"", "AccessKey":"me", "Signature":"s", "m":"TRUE", 99999999999"#;
+    let texts = concat!(
+        r#"" \ , : } { - 0 2 9 a i ä true \u0001 \ud800 \n "#,
+        r#""b":"other", "i":"", "AccessKey":"me", "Signature":"s", "m":"TRUE", 99999999999"#
+    );
     let pieces = texts.split(' ').map(str::as_bytes);
     pieces.chain([&b""[..], b" ", b"\xFF"]).collect()
 });

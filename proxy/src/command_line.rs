@@ -79,7 +79,9 @@ pub fn run_with_broker(
             return stringify_error(start(&arguments, file, host));
         }
         if arguments.advertise.is_some() {
-            return Err("with -pm local, write --set remotingAccessAddr=HOST:PORT in the place of --advertise".to_owned());
+            return Err("with -pm local, write --set remotingAccessAddr=HOST:PORT \
+                        in the place of --advertise"
+                .to_owned());
         }
         args.push("--enable-proxy".into());
         broker_status = Some(run_broker(args));

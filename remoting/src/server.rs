@@ -329,7 +329,12 @@ impl<S: Service> Inner<S> {
             if grpc_client::is_grpc_client(&stream).await?
                 && is_due(&self.grpc_logged_at, GRPC_LOG_INTERVAL)
             {
-                tracing::warn!(peer = %connection.peer(), port = connection.local().port(), "{}", grpc_client::wrong_port_warning());
+                tracing::warn!(
+                    peer = %connection.peer(),
+                    port = connection.local().port(),
+                    "{}",
+                    grpc_client::wrong_port_warning()
+                );
             }
             match &self.tls_acceptor {
                 Some(acceptor) => acceptor.accept(stream, connection.limits().handshake).await,

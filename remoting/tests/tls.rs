@@ -503,7 +503,8 @@ fn the_error_for_an_unreadable_file_names_a_command_that_converts_it() {
         let output = shell(script).unwrap();
         assert!(output.status.success(), "{script}: {output:?}");
     };
-    run("openssl req -x509 -newkey rsa:2048 -nodes -keyout ca.key -out ca.pem -subj /CN=authority
+    run(
+        "openssl req -x509 -newkey rsa:2048 -nodes -keyout ca.key -out ca.pem -subj /CN=authority
         openssl req -x509 -newkey rsa:2048 -nodes -keyout good.key -out good.pem -subj /CN=server
         openssl x509 -in good.pem -outform der -out cert.der
         openssl pkey -in good.key -outform der -out key.der
@@ -511,7 +512,9 @@ fn the_error_for_an_unreadable_file_names_a_command_that_converts_it() {
         openssl rsa -traditional -aes128 -in good.key -out pkcs1.key -passout pass:secret
         openssl pkcs8 -topk8 -v1 PBE-SHA1-3DES -in good.key -out des.key -passout pass:secret
         openssl genrsa -out short.key 1024
-        openssl req -new -key good.key -subj /CN=server | openssl x509 -req -CA ca.pem -CAkey ca.key -CAcreateserial -out v1.pem");
+        openssl req -new -key good.key -subj /CN=server | \
+            openssl x509 -req -CA ca.pem -CAkey ca.key -CAcreateserial -out v1.pem",
+    );
     let check = |[cert, key]: [&str; 2]| {
         let tls = ServerTls {
             test_mode: false,

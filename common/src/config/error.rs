@@ -194,7 +194,10 @@ pub enum UpdateError {
     #[error("there is no key {0}")]
     Unknown(String),
     /// The key cannot be changed while the server runs.
-    #[error("{key} cannot be changed at run time{}", reason.map(|r| format!(": it has no effect here, {r}")).unwrap_or_default())]
+    #[error(
+        "{key} cannot be changed at run time{}",
+        reason.map(|r| format!(": it has no effect here, {r}")).unwrap_or_default()
+    )]
     NotMutable {
         /// The key.
         key: &'static str,

@@ -611,8 +611,9 @@ fn readers_see_whole_updates_only() {
 
 proptest! {
     #[test]
-    fn any_update_is_taken_whole_or_not_at_all(text in "((heldPulls|ratio|brokerName|listenPort|tls.server.keyPassword|x)[=: \
-        ].{0,5}\n){0,4}") {
+    fn any_update_is_taken_whole_or_not_at_all(
+        text in "((heldPulls|ratio|brokerName|listenPort|tls.server.keyPassword|x)[=: ].{0,5}\n){0,4}"
+    ) {
         let config = load(&Sources::default()).unwrap();
         let before = config.print_all();
         if config.update_text(text.as_bytes()).is_err() {

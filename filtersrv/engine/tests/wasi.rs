@@ -20,7 +20,9 @@ fn module(parts: &str, code: &str) -> String {
             ("fd_prestat_get", "i32 i32"),
             ("sock_accept", "i32 i32 i32"),
         ]
-        .map(|(name, types)| format!(r#"(import "wasi_snapshot_preview1" "{name}" (func ${name} (param {types}) (result i32)))"#)),
+        .map(|(name, types)| {
+            format!(r#"(import "wasi_snapshot_preview1" "{name}" (func ${name} (param {types}) (result i32)))"#)
+        }),
     );
     format!(
         r#"(module {imports} (import "wasi_snapshot_preview1" "proc_exit" (func $exit (param i32)))

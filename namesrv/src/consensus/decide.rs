@@ -474,7 +474,9 @@ mod tests {
                     prop_assert_eq!(may_lose_messages, !intact);
                     prop_assert!(!may_lose_messages || alive.len() == in_sync.len());
                     // A master that did not take its place is passed over, whatever it has.
-                    let more = |id: &i64| set.master != Some(*id) && log_position(&all[id]) > log_position(&all[&master]);
+                    let more = |id: &i64| {
+                        set.master != Some(*id) && log_position(&all[id]) > log_position(&all[&master])
+                    };
                     prop_assert!(!alive.iter().any(|id| more(id) && (all[id].intact || may_lose_messages)));
                     let old = set.master.filter(is_there);
                     prop_assert!(old.is_none_or(|old| all[&old].epoch != set.epoch), "a healthy master");

@@ -132,8 +132,11 @@ impl Brokers {
             .collect();
         let decision = elect_successor(set, &others, None);
         // Elect early only if no message is lost, and the new master has a slave to replicate to.
-        matches!(&decision, Decision::Elect { in_sync, may_lose_messages: false, .. } if in_sync.len() > 1 || has_standby)
-            .then_some(decision)
+        matches!(
+            &decision,
+            Decision::Elect { in_sync, may_lose_messages: false, .. } if in_sync.len() > 1 || has_standby
+        )
+        .then_some(decision)
     }
 }
 

@@ -97,7 +97,8 @@ fn events() -> impl Strategy<Value = Event> {
         1 => Just(Event::Scan),
         1 => one_of(&BROKERS).prop_map(Event::Wipe),
         1 => one_of(&BROKERS).prop_map(Event::Add),
-        1 => (one_of(&TOPICS), proptest::option::of(one_of(&CLUSTERS))).prop_map(|(topic, cluster)| Event::Delete(topic, cluster)),
+        1 => (one_of(&TOPICS), proptest::option::of(one_of(&CLUSTERS)))
+            .prop_map(|(topic, cluster)| Event::Delete(topic, cluster)),
         2 => (0..80_000i64).prop_map(Event::Wait),
     ]
 }

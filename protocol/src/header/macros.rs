@@ -37,7 +37,11 @@ macro_rules! header_impl {
             }
         }
     };
-    ([$lifetime:lifetime] $name:ident, decode: |$ext:ident| $decode:expr, write: |$header:ident, $sink:ident| $write:expr) => {
+    (
+        [$lifetime:lifetime] $name:ident,
+        decode: |$ext:ident| $decode:expr,
+        write: |$header:ident, $sink:ident| $write:expr
+    ) => {
         impl<$lifetime> $crate::header::Header<$lifetime> for $name<$lifetime> {
             fn decode($ext: &$lifetime $crate::ExtFields) -> Result<Self, $crate::HeaderError> {
                 Ok($decode)
@@ -69,7 +73,10 @@ macro_rules! header_fields {
         $name {
             $(
                 $field: match $field {
-                    Some(raw) => <$type as $crate::header::FieldValue<'_>>::read(const { $crate::header::macros::key_text($key) }, raw)?,
+                    Some(raw) => <$type as $crate::header::FieldValue<'_>>::read(
+                        const { $crate::header::macros::key_text($key) },
+                        raw,
+                    )?,
                     None => $crate::header::header_fields!(@absent $key, $type, $($default)?),
                 },
             )*

@@ -51,7 +51,9 @@ impl Call {
         // A namespace that contains `%` would be ambiguous: name `C` in `A%B` would equal name `B%C` in `A`. Otherwise,
         // namespaces follow the rules for group names.
         if namespace.contains(name::NAMESPACE_SEPARATOR) || name::check_group(namespace).is_err() {
-            return Err("a namespace has only the characters |a-zA-Z0-9_- and counts to the length of each name".to_owned());
+            return Err("a namespace has only the characters |a-zA-Z0-9_- \
+                        and counts to the length of each name"
+                .to_owned());
         }
         let full = name::with_namespace(bare_name, namespace);
         validate(&full)

@@ -64,7 +64,13 @@ pub(crate) async fn handle_request(
     let response = match run(connection, peer, &route, request).await {
         Ok(json) => json_response(json),
         Err(error) => {
-            tracing::info!(method = operation, peer = %peer.address.ip(), error = ?error.name, why = error.message, "refused");
+            tracing::info!(
+                method = operation,
+                peer = %peer.address.ip(),
+                error = ?error.name,
+                why = error.message,
+                "refused"
+            );
             error.into_response()
         }
     };

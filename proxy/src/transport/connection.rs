@@ -78,7 +78,10 @@ impl Connection {
             }
             () = self.until_idle() => {}
             () = self.shared.responses.until_stalled(context.timings.response_read_timeout) => {
-                tracing::warn!(peer = %self.peer.address, "a client does not read its responses: its connection is closed");
+                tracing::warn!(
+                    peer = %self.peer.address,
+                    "a client does not read its responses: its connection is closed"
+                );
                 return None;
             }
             () = self.until_evictable() => return None,

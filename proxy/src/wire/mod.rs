@@ -19,7 +19,10 @@ use bytes::Bytes;
 
 /// Declares protobuf messages. Each field is written as `name: Type = "tag" [prost attributes];`.
 macro_rules! messages {
-    ($($(#[$doc:meta])* $name:ident { $($(#[$about:meta])* $field:ident: $type:ty = $tag:literal [$($kind:tt)*];)* })*) => {$(
+    ($(
+        $(#[$doc:meta])*
+        $name:ident { $($(#[$about:meta])* $field:ident: $type:ty = $tag:literal [$($kind:tt)*];)* }
+    )*) => {$(
         $(#[$doc])*
         #[derive(Clone, PartialEq, prost::Message)]
         pub struct $name {$(

@@ -27,7 +27,11 @@ fn user_with(entries: &[&str], change: impl FnOnce(&mut UserSettings)) -> Acl {
             panic!("{entry}")
         };
         format!(
-            r#"{{"policyType":"{policy}","entries":[{{"decision":"{decision}","actions":["{action}"],"resource":"{resource}","sourceIps":{addresses:?}}}]}}"#
+            concat!(
+                r#"{{"policyType":"{}","entries":[{{"decision":"{}","actions":["{}"],"#,
+                r#""resource":"{}","sourceIps":{:?}}}]}}"#
+            ),
+            policy, decision, action, resource, addresses
         )
     };
     let policies = entries.iter().map(policy).collect::<Vec<_>>().join(",");
@@ -269,7 +273,11 @@ fn a_damaged_file_of_users_is_reported_and_never_comes_into_force() {
 fn without_a_usable_file_only_withdrawals_count() {
     let entry = |resource, decision, actions: &[&str], addresses: &[&str]| {
         format!(
-            r#"{{"subject":"User:u","policies":[{{"entries":[{{"resource":"Topic:{resource}","decision":"{decision}","actions":{actions:?},"sourceIps":{addresses:?}}}]}}]}}"#
+            concat!(
+                r#"{{"subject":"User:u","policies":[{{"entries":[{{"resource":"Topic:{}","#,
+                r#""decision":"{}","actions":{:?},"sourceIps":{:?}}}]}}]}}"#
+            ),
+            resource, decision, actions, addresses
         )
     };
     let acl = user_with(
