@@ -37,8 +37,8 @@ const MAX_BROKERS: i64 = 20;
     version,
     about = "A whole mini-MQ cluster in one process: name server and brokers, on loopback.",
     args_conflicts_with_subcommands = true,
-    after_help = "Examples:\n  minimq --port 20000\n  minimq --memory --port 0\n  minimq node --peers mq1,mq2,mq3 \
-                  --key cluster.key"
+    after_help = "Examples:\n  minimq --port 20000\n  minimq --memory --port 0\n  \
+                  minimq node --peers mq1,mq2,mq3 --key cluster.key"
 )]
 struct Options {
     #[command(subcommand)]
@@ -71,7 +71,12 @@ struct Options {
     #[arg(long = "set", value_name = "KEY=VALUE")]
     set: Vec<String>,
     /// Number of filter servers for each broker. They use free ports.
-    #[arg(long, value_name = "N", default_value_t = filter_servers::DEFAULT_COUNT, value_parser = clap::value_parser!(u8).range(0..=20))]
+    #[arg(
+        long,
+        value_name = "N",
+        default_value_t = filter_servers::DEFAULT_COUNT,
+        value_parser = clap::value_parser!(u8).range(0..=20)
+    )]
     filter_servers: u8,
     /// Number of brokers.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=MAX_BROKERS))]
@@ -340,8 +345,11 @@ fn start(options: &Options) -> Result<(), String> {
         }
         if !options.host.is_loopback() {
             if !security.has_access_control {
-                eprintln!("warning: there are no users, so whoever reaches one of the ports below at {} can use and \
-                           administer the cluster", options.host);
+                eprintln!(
+                    "warning: there are no users, so whoever reaches one of the ports below at {} can use and \
+                     administer the cluster",
+                    options.host
+                );
             }
             if options.host.is_unspecified() {
                 explain_addresses(&cluster, access_address(&config.get()));
@@ -352,7 +360,16 @@ fn start(options: &Options) -> Result<(), String> {
             Some(base) => base.saturating_add(1),
             None => 9877,
         };
-        let console = if options.no_console { None } else { start_console(cluster.name_server(), SocketAddr::new(options.console_host, console_port), tls, security.has_access_control) };
+        let console = if options.no_console {
+            None
+        } else {
+            start_console(
+                cluster.name_server(),
+                SocketAddr::new(options.console_host, console_port),
+                tls,
+                security.has_access_control,
+            )
+        };
         if is_tls_enforced {
             ready::announce("TLS is enforced: add --tls to the commands below");
         }

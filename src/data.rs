@@ -40,8 +40,12 @@ pub enum DataError {
         source: std::io::Error,
     },
     /// The disk is nearly full.
-    #[error("{path} has {free} MiB of free space, but a cluster needs {least} MiB: free some, or choose another folder \
-             (--data, key storePathRootDir)", free = .free / 1024 / 1024, least = MIN_FREE_BYTES / 1024 / 1024)]
+    #[error(
+        "{path} has {free} MiB of free space, but a cluster needs {least} MiB: free some, or choose another folder \
+         (--data, key storePathRootDir)",
+        free = .free / 1024 / 1024,
+        least = MIN_FREE_BYTES / 1024 / 1024
+    )]
     NoSpace {
         /// The folder.
         path: PathBuf,

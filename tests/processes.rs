@@ -173,7 +173,13 @@ impl TestCluster {
     }
 
     fn add_name_servers(&mut self) {
-        let accounts = [OPERATOR, BROKERS].map(|account| json!({ "accessKey": account.name, "secretKey": account.secret, "admin": true }));
+        let accounts = [OPERATOR, BROKERS].map(|account| {
+            json!({
+                "accessKey": account.name,
+                "secretKey": account.secret,
+                "admin": true,
+            })
+        });
         let accounts = self.write(
             "plain_acl.yml",
             &json!({ "accounts": accounts }).to_string(),

@@ -127,8 +127,8 @@ async fn operators_see_who_is_limited_and_the_remedy_frees_a_waiting_send() {
 async fn consumers_with_uploaded_and_deployed_filters_use_their_own_quotas() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("plain_acl.yml");
-    let accounts = "globalWhiteRemoteAddresses: [127.0.0.1]\naccounts: [{accessKey: the-reader, secretKey: \
-                    the-secret}]";
+    let accounts = "globalWhiteRemoteAddresses: [127.0.0.1]\n\
+                    accounts: [{accessKey: the-reader, secretKey: the-secret}]";
     std::fs::write(&file, accounts).unwrap();
     let builder = crate::cluster_builder()
         .set("aclEnable", "true")

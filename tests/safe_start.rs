@@ -175,7 +175,8 @@ fn a_key_that_asks_for_safety_in_vain_stops_the_start_and_names_a_remedy() {
         "brokerRole=SYNC_MASTER inSyncReplicas=3 enableAutoInSyncReplicas=true",
         "brokerRole=SLAVE brokerId=1 inSyncReplicas=2",
         "authenticationEnabled=true aclCacheMaxNum=1000 enableAcl=false \
-         authenticationMetadataProvider=org.apache.rocketmq.auth.authentication.provider.LocalAuthenticationMetadataProvider",
+         authenticationMetadataProvider=\
+         org.apache.rocketmq.auth.authentication.provider.LocalAuthenticationMetadataProvider",
     ] {
         check(server(BROKER, home.path(), lines)).expect(lines);
     }

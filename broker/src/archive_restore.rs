@@ -34,7 +34,9 @@ pub fn restore_archive(
         ));
     }
     let storage = open_storage(&settings, environment)?.ok_or_else(|| {
-        StartError::Setting("--restore-archive needs archiveLocation: give the options with which the broker starts".to_owned())
+        StartError::Setting(
+            "--restore-archive needs archiveLocation: give the options with which the broker starts".to_owned(),
+        )
     })?;
     report(format!("Listing {storage}"));
     let inventory = Handle::current()

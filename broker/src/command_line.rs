@@ -30,8 +30,8 @@ use crate::start_check;
 #[command(
     name = "mqbroker",
     version,
-    after_help = "Example:\n  mqbroker -n 127.0.0.1:9876 --set brokerName=broker-a --set brokerIP1=127.0.0.1 --set \
-                  storePathRootDir=/tmp/store"
+    after_help = "Example:\n  mqbroker -n 127.0.0.1:9876 --set brokerName=broker-a --set brokerIP1=127.0.0.1 \
+                  --set storePathRootDir=/tmp/store"
 )]
 struct Arguments {
     #[command(flatten)]

@@ -148,7 +148,11 @@ pub enum Error {
     #[error(transparent)]
     Call(#[from] CallError),
     /// A broker, name server or filter server refused a request.
-    #[error("{addr} answered code {code} ({}): {}", response::name(*.code).unwrap_or("unknown"), replace_faq_link(.remark))]
+    #[error(
+        "{addr} answered code {code} ({}): {}",
+        response::name(*.code).unwrap_or("unknown"),
+        replace_faq_link(.remark)
+    )]
     Refused {
         /// The server's address.
         addr: String,
@@ -166,7 +170,12 @@ pub enum Error {
         reason: String,
     },
     /// All attempts to send failed.
-    #[error("sending to topic {topic} failed after {attempts} {} in {} ms, brokers tried: {}: {source}", if *.attempts == 1 { "attempt" } else { "attempts" }, .elapsed.as_millis(), if .brokers.is_empty() { "none" } else { .brokers })]
+    #[error(
+        "sending to topic {topic} failed after {attempts} {} in {} ms, brokers tried: {}: {source}",
+        if *.attempts == 1 { "attempt" } else { "attempts" },
+        .elapsed.as_millis(),
+        if .brokers.is_empty() { "none" } else { .brokers }
+    )]
     SendFailed {
         /// The topic.
         topic: String,

@@ -246,7 +246,8 @@ mod tests {
             let (mut queue, mut out, mut done) = (ProcessQueue::new(0), Vec::new(), 0);
             for pick in picks.iter().cycle().take(4000) {
                 if !queue.is_full(&limits) && queue.next_offset() < end {
-                    let next: Vec<i64> = offsets.iter().copied().filter(|one| *one >= queue.next_offset()).take(batch).collect();
+                    let next: Vec<i64> =
+                        offsets.iter().copied().filter(|one| *one >= queue.next_offset()).take(batch).collect();
                     let upto = next.last().map_or(end, |last| last + 1);
                     queue.put(next.into_iter().map(|one| (one, 7, one)), upto);
                 }
@@ -267,7 +268,8 @@ mod tests {
             while done < offsets.len() {
                 let before = (queue.next_offset(), queue.waiting_count(), out.len(), done);
                 if !queue.is_full(&limits) && queue.next_offset() < end {
-                    let next: Vec<i64> = offsets.iter().copied().filter(|one| *one >= queue.next_offset()).take(batch).collect();
+                    let next: Vec<i64> =
+                        offsets.iter().copied().filter(|one| *one >= queue.next_offset()).take(batch).collect();
                     let upto = next.last().map_or(end, |last| last + 1);
                     queue.put(next.into_iter().map(|one| (one, 7, one)), upto);
                 }

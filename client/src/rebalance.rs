@@ -174,7 +174,10 @@ impl Allocation {
             Allocation::MachineRoom(rooms) => {
                 let is_in_rooms = |queue: &&MessageQueue| {
                     let mut parts = queue.broker_name.split('@');
-                    matches!((parts.next(), parts.next(), parts.next()), (Some(room), Some(_), None) if rooms.contains(room))
+                    matches!(
+                        (parts.next(), parts.next(), parts.next()),
+                        (Some(room), Some(_), None) if rooms.contains(room)
+                    )
                 };
                 let queues: Vec<_> = queues.iter().filter(is_in_rooms).cloned().collect();
                 let (per_member, remainder) = (

@@ -119,5 +119,8 @@ impl Core {
 /// or is still compiling.
 fn is_permanent_refusal(error: &Error) -> bool {
     error.is_access_failure()
-        || matches!(error, Error::Refused { code: response::SYSTEM_ERROR, remark, .. } if !remark.contains(UPLOAD_AGAIN))
+        || matches!(
+            error,
+            Error::Refused { code: response::SYSTEM_ERROR, remark, .. } if !remark.contains(UPLOAD_AGAIN)
+        )
 }

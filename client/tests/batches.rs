@@ -153,7 +153,10 @@ async fn each_message_of_a_refused_batch_gets_the_error() {
     let sent = send(&producer, vec![message("x"), message("y"), message("z")]).await;
     for error in sent.into_iter().map(Result::unwrap_err) {
         assert!(
-            matches!(&error, Error::Refused { code: response::MESSAGE_ILLEGAL, remark, .. } if remark == "no such thing"),
+            matches!(
+                &error,
+                Error::Refused { code: response::MESSAGE_ILLEGAL, remark, .. } if remark == "no such thing"
+            ),
             "{error:?}"
         );
     }

@@ -16,9 +16,10 @@ use crate::support::{Cluster, Seen, WAIT, timing_out};
 async fn signed_requests_are_served_and_others_are_not() {
     let dir = tempfile::tempdir().unwrap();
     let accounts = dir.path().join("plain_acl.yml");
-    let text = "accounts:\n  - accessKey: reader-account\n    secretKey: readersecret\n    defaultTopicPerm: \
-                PUB|SUB\n    defaultGroupPerm: SUB\n  - accessKey: admin-account\n    secretKey: adminsecret12\n    \
-                admin: true\n";
+    let text = "accounts:\n  \
+        - accessKey: reader-account\n    secretKey: readersecret\n    \
+          defaultTopicPerm: PUB|SUB\n    defaultGroupPerm: SUB\n  \
+        - accessKey: admin-account\n    secretKey: adminsecret12\n    admin: true\n";
     std::fs::write(&accounts, text).unwrap();
     let settings = [
         ("aclEnable", "true"),

@@ -182,7 +182,8 @@ at_each_step! {
     recall: |pair| pair.producer.recall(&recall_handle());
     put_kv: |pair| pair.client.admin().put_kv("space", "key", "value");
     create_topic_in_cluster: |pair| pair.client.admin().create_topic_in_cluster("C", &TopicConfig::new("T"));
-    create_group_in_cluster: |pair| pair.client.admin().create_group_in_cluster("C", &SubscriptionGroupConfig::new("G"));
+    create_group_in_cluster:
+        |pair| pair.client.admin().create_group_in_cluster("C", &SubscriptionGroupConfig::new("G"));
     delete_topic: |pair| pair.client.admin().delete_topic("T", "C");
     reset_offsets: |pair| pair.client.admin().reset_offsets("T", "G", -1, true);
     reset_offsets_offline: |pair| pair.client.admin().reset_offsets_offline("T", "G", -1, true);

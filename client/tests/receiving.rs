@@ -213,8 +213,12 @@ async fn a_deployed_filter_judges_new_messages_but_not_those_that_come_again() {
         stream.next().await.unwrap().unwrap(),
         stream.next().await.unwrap().unwrap(),
     ];
-    let long = r#"(module (import "minimq" "body" (func $body (param i32 i32 i32) (result i32))) (memory (export "memory") 1)
-        (func (export "minimq_filter_abi_1")) (func (export "filter") (result i32) (call $body (i32.const 1) (i32.const 0) (i32.const 1))))"#;
+    let long = concat!(
+        r#"(module (import "minimq" "body" (func $body (param i32 i32 i32) (result i32))) "#,
+        r#"(memory (export "memory") 1)
+        (func (export "minimq_filter_abi_1")) (func (export "filter") (result i32) "#,
+        "(call $body (i32.const 1) (i32.const 0) (i32.const 1))))",
+    );
     _ = client.admin().deploy_filter("long", long).await.unwrap();
     _ = client
         .admin()

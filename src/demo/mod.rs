@@ -124,7 +124,10 @@ pub(crate) async fn run() -> Result<bool, String> {
     report.print(
         "ordered",
         &tour.ordered().await,
-        r#"builder.strict_order(true); producer.send_keyed("order-1", message).await?; consumer.run_ordered(handler).await?"#,
+        concat!(
+            r#"builder.strict_order(true); producer.send_keyed("order-1", message).await?; "#,
+            r#"consumer.run_ordered(handler).await?"#,
+        ),
     );
     report.print(
         "delay",

@@ -18,8 +18,9 @@ use crate::key_values::parse_key_value;
 #[command(
     args_conflicts_with_subcommands = true,
     subcommand_negates_reqs = true,
-    after_help = "Example:\n  minimq node key cluster.key                          # once; copy the file to each \
-                  machine\n  minimq node --peers mq1,mq2,mq3 --key cluster.key    # the same line on each machine"
+    after_help = "Example:\n  \
+        minimq node key cluster.key                          # once; copy the file to each machine\n  \
+        minimq node --peers mq1,mq2,mq3 --key cluster.key    # the same line on each machine"
 )]
 pub(crate) struct NodeCommand {
     #[command(subcommand)]
@@ -77,7 +78,12 @@ pub(super) struct Options {
     #[arg(long)]
     pub(super) allow_filter_uploads: bool,
     /// With 0, the node runs no filters.
-    #[arg(long, value_name = "N", default_value_t = filter_servers::DEFAULT_COUNT, value_parser = clap::value_parser!(u8).range(0..=1))]
+    #[arg(
+        long,
+        value_name = "N",
+        default_value_t = filter_servers::DEFAULT_COUNT,
+        value_parser = clap::value_parser!(u8).range(0..=1)
+    )]
     pub(super) filter_servers: u8,
     /// The address at which RocketMQ's classic clients reach the proxy's port, such as a balancer or a mapped port.
     /// Give all nodes of a set the same one. Its host becomes a name in the certificate.

@@ -138,7 +138,9 @@ fn a_shorter_time_needs_the_right_to_delete_also_at_a_set_without_the_topic() {
     );
     send_one(&cluster, "FirstUse", "broker-b");
     let shorten = |topic: &str| {
-        let list = serde_json::json!({ "topicConfigList": [{ "topicName": topic, "attributes": { "+reserve.time": "1" } }] });
+        let list = serde_json::json!({
+            "topicConfigList": [{ "topicName": topic, "attributes": { "+reserve.time": "1" } }],
+        });
         cluster.call_as(
             alice,
             "a",

@@ -12,7 +12,10 @@ use crate::console::scene::{Console, text_of};
 use crate::mqadmin::support::WAIT;
 use crate::processes::{Account, Setup, TestCluster};
 
-const KEEP_ALL: &str = r#"(module (memory (export "memory") 1) (func (export "minimq_filter_abi_1")) (func (export "filter") (result i32) (i32.const 1)))"#;
+const KEEP_ALL: &str = concat!(
+    r#"(module (memory (export "memory") 1) (func (export "minimq_filter_abi_1")) "#,
+    r#"(func (export "filter") (result i32) (i32.const 1)))"#,
+);
 
 /// Such as `broker-a:4 broker-b:2`.
 fn queues(cluster: &TestCluster, topic: &str) -> String {
@@ -54,7 +57,13 @@ fn changes_are_made_once_and_reach_a_set_that_is_down() {
         "shorter.yaml",
         "topics: {Lone: {sets: [broker-a], attributes: {reserve.time: 1}}}",
     );
-    cluster.write("metadata.json", r#"{"topicConfigTable":{"Imported":{"topicName":"Imported","readQueueNums":4,"writeQueueNums":4,"perm":6}}}"#);
+    cluster.write(
+        "metadata.json",
+        concat!(
+            r#"{"topicConfigTable":{"Imported":"#,
+            r#"{"topicName":"Imported","readQueueNums":4,"writeQueueNums":4,"perm":6}}}"#,
+        ),
+    );
     cluster.stop("b");
     for line in [
         "topic create Orders --queues 4 --set order=true",

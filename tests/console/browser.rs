@@ -35,7 +35,8 @@ const WATCH_FOCUS: &str = "
         seen.push({
             place: controls.indexOf(target), what: target.outerHTML.slice(0, 99), left: box.left,
             top: box.top + scrollY, bottom: box.bottom + scrollY,
-            isShown: style.outlineStyle != 'none' && parseFloat(style.outlineWidth) >= 2 && box.left >= 0 && box.width > 0,
+            isShown: style.outlineStyle != 'none' && parseFloat(style.outlineWidth) >= 2 \
+                && box.left >= 0 && box.width > 0,
         });
     });
     document.activeElement.blur();

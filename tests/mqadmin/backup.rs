@@ -174,7 +174,10 @@ fn a_backup_under_load_has_every_acknowledged_message_and_is_as_large_as_they_ar
 /// SeaweedFS with the bucket `backups`, on eight ports of which S3 has the first.
 #[cfg(feature = "s3")]
 pub(super) fn s3_server(folder: &Path, first: u16) -> minimq_testkit::Program {
-    let account = r#"{"identities":[{"name":"a","credentials":[{"accessKey":"key","secretKey":"secret"}],"actions":["Admin"]}]}"#;
+    let account = concat!(
+        r#"{"identities":[{"name":"a","credentials":[{"accessKey":"key","secretKey":"secret"}],"#,
+        r#""actions":["Admin"]}]}"#,
+    );
     std::fs::write(folder.join("s3.json"), account).unwrap();
     let mut weed = Command::new("weed");
     weed.args([

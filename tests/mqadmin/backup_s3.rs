@@ -214,7 +214,9 @@ fn listing(bucket: &Bucket, query: &str) -> String {
         .filter(|(key, _)| key.starts_with(&prefix));
     let entries = objects.map(|(key, bytes)| {
         let size = bytes.len();
-        format!("<Contents><Key>{key}</Key><Size>{size}</Size><LastModified>2026-01-01T00:00:00Z</LastModified></Contents>")
+        format!(
+            "<Contents><Key>{key}</Key><Size>{size}</Size><LastModified>2026-01-01T00:00:00Z</LastModified></Contents>"
+        )
     });
     format!(
         "<ListBucketResult>{}</ListBucketResult>",

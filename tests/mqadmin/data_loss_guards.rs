@@ -60,7 +60,10 @@ fn an_import_does_not_shorten_the_time_that_a_topic_has_from_its_broker() {
     let lab = Lab::shared();
     lab.topic("KeptByImport", 1);
     let file = tempfile::NamedTempFile::new().unwrap();
-    let topics = r#"{"topicConfigTable":{"KeptByImport":{"readQueueNums":8,"writeQueueNums":8,"perm":6,"attributes":{"reserve.time":"2"}}}}"#;
+    let topics = concat!(
+        r#"{"topicConfigTable":{"KeptByImport":{"readQueueNums":8,"writeQueueNums":8,"perm":6,"#,
+        r#""attributes":{"reserve.time":"2"}}}}"#,
+    );
     std::fs::write(&file, topics).unwrap();
     let run = lab.line(&format!(
         "importMetadata {} -c DefaultCluster",

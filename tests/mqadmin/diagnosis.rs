@@ -6,8 +6,8 @@ use serde_json::Value;
 use super::support::{Lab, WAIT, finish, runtime, tool};
 
 /// A module that runs forever.
-const ENDLESS: &str = "(module (memory (export \"memory\") 1) (func (export \"minimq_filter_abi_1\")) (func (export \
-    \"filter\") (result i32) (loop $on (br $on)) (i32.const 1)))";
+const ENDLESS: &str = "(module (memory (export \"memory\") 1) (func (export \"minimq_filter_abi_1\")) \
+    (func (export \"filter\") (result i32) (loop $on (br $on)) (i32.const 1)))";
 
 fn finding(lab: &Lab, kind: &str) -> Option<Value> {
     // The status is 4 if a member joins or leaves during the diagnosis.

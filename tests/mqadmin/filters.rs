@@ -21,8 +21,8 @@ pub(crate) fn modulo(by: u32, rest: u32) -> String {
 }
 
 /// A module that returns an error of its own.
-pub(crate) const FAILING: &str = "(module (memory (export \"memory\") 1) (func (export \"minimq_filter_abi_1\")) (func \
-    (export \"filter\") (result i32) i32.const -7))";
+pub(crate) const FAILING: &str = "(module (memory (export \"memory\") 1) (func (export \"minimq_filter_abi_1\")) \
+    (func (export \"filter\") (result i32) i32.const -7))";
 
 /// Logs a line for each message, and fails with the parameter `why` as its text. Only `init` reads that parameter.
 pub(crate) const TALKATIVE: &str = r#"(module

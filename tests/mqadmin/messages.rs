@@ -144,7 +144,10 @@ fn messages_are_printed_by_topic_queue_tag_and_time() {
     }
     lab.stored("Printed", 3);
     let text = lab.ok("printMsg -t Printed");
-    assert!(text.contains("minOffset=0, maxOffset=2, MessageQueue [topic=Printed, brokerName=broker-a, queueId=0]\n"), "{text}");
+    assert!(
+        text.contains("minOffset=0, maxOffset=2, MessageQueue [topic=Printed, brokerName=broker-a, queueId=0]\n"),
+        "{text}"
+    );
     for body in ["one", "two", "three"] {
         assert!(text.contains(&format!(" BODY: {body}\n")), "{text}");
     }

@@ -72,7 +72,10 @@ fn the_help_fits_one_screen_and_a_wrong_guess_is_answered() {
 fn the_shell_completes_nouns_verbs_and_their_options() {
     let script = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&script, bare("completion bash").out).unwrap();
-    let complete = r#". "$0"; COMP_WORDS=(mqadmin "$@"); COMP_CWORD=$#; _mqadmin mqadmin "${!#}" ""; echo "${COMPREPLY[@]}""#;
+    let complete = concat!(
+        r#". "$0"; COMP_WORDS=(mqadmin "$@"); COMP_CWORD=$#; "#,
+        r#"_mqadmin mqadmin "${!#}" ""; echo "${COMPREPLY[@]}""#,
+    );
     for (typed, offered) in [
         ("cont", "context"),
         ("group se", "seek"),

@@ -196,7 +196,8 @@ fn masters_and_in_sync_sets_are_shown_as_the_name_servers_agree_on_them() {
                     #MasterAddr\t10.0.0.0:10911\n#MasterEpoch\t1\n\
                     #SyncStateSetEpoch\t1\n#SyncStateSetNums\t1\n\n\
                     InSyncReplica:\tReplicaIdentity{brokerName='broker-a', brokerId=0, brokerAddress='10.0.0.0:10911', \
-                    alive=true}\n\nNotInSyncReplica:\tReplicaIdentity{brokerName='broker-a', brokerId=1, \
+                    alive=true}\n\n\
+                    NotInSyncReplica:\tReplicaIdentity{brokerName='broker-a', brokerId=1, \
                     brokerAddress='10.0.0.1:10911', alive=true}\n";
     assert_eq!(text, expected);
     let json = bare(&format!(

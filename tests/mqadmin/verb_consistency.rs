@@ -91,13 +91,16 @@ const WITH_MESSAGES: &str = "
     cluster alter --set fileReservedTime=7d; cluster join broker-a; cluster init
     broker list; broker list --totals; top --times 1; broker describe broker-a; broker replicas; broker elections
     broker alter broker-a --set maxMessageSize=9000; broker resume broker-a
-    topic create LONG --retention 2d; topic alter LONG --set perm=read-only; topic describe LONG; topic describe T; topic list; topic top
+    topic create LONG --retention 2d; topic alter LONG --set perm=read-only; topic describe LONG; \
+    topic describe T; topic list; topic top
     topic resize T --queues 2 --dry-run; topic produce T later --delay 10m -k LONG; timer list T; timer recall T -k LONG
-    topic consume T; topic tail T --last 1 --max 1; topic search T; topic search T -k bad1; topic search T -i ID; topic trace -i ID
+    topic consume T; topic tail T --last 1 --max 1; topic search T; topic search T -k bad1; \
+    topic search T -i ID; topic trace -i ID
     group create LONG; group alter LONG --retries 3; group seek LONG -t T --to start; group mode LONG -t T --mode pull
     group skip LONG -t T -b broker-a --queue 0 --offset 0; group move LONG -t T -b broker-a --queue 0 --from 1 --to 0
     filter deploy price MODULE; filter attach price -g LONG -t T; filter list; filter versions; filter describe price
-    filter test price -t T; filter new sample --dry-run; group describe LONG; filter detach -g LONG -t T; filter delete price
+    filter test price -t T; filter new sample --dry-run; group describe LONG; \
+    filter detach -g LONG -t T; filter delete price
     group pause LONG; group resume LONG; group list; group describe G; group delete LONG
     dlq list; dlq list G; dlq show G; dlq discard G -k bad1; dlq replay G --all
     quota set topic LONG send.rate=5; quota list; quota unset topic LONG send.rate
@@ -105,12 +108,14 @@ const WITH_MESSAGES: &str = "
     standby forget -b broker-a; cluster fence; cluster fence --undo";
 
 const WITH_USERS: &str = "
-    user create app -p app-hidden; user grant app Pub Topic:LONG; user list; user describe app; user check app Pub Topic:T
+    user create app -p app-hidden; user grant app Pub Topic:LONG; user list; user describe app; \
+    user check app Pub Topic:T
     user alter app --status disable; user revoke app Pub Topic:LONG; user delete app";
 
 /// These need a second set, an archive, a standby or a home folder, so most show an error here.
 const UNPREPARED: &str = "
-    broker drain broker-a; broker retire broker-a; archive list none; archive verify; archive export none -t T; archive recover -t T
+    broker drain broker-a; broker retire broker-a; archive list none; archive verify; \
+    archive export none -t T; archive recover -t T
     archive adopt -b broker-a; archive orphans -b broker-a; archive clean -b broker-a
     standby follow none --dry-run; standby describe none; standby drill none other; standby promote none
     context list; context describe a; context add a; context use a; context unset; context delete a";
@@ -308,8 +313,10 @@ fn a_question_comes_after_the_checks() {
     let lab = Lab::start(&[], 1);
     lab.topic("T", 1);
     for line in lines(
-        "topic delete Typo; topic purge Typo; group delete Typo; group seek Typo --to end; dlq replay Typo; dlq discard Typo --all
-         filter delete typo; filter detach -g Typo -t T; broker elect typo; broker drain typo; timer recall T -k typo; user delete typo",
+        "topic delete Typo; topic purge Typo; group delete Typo; group seek Typo --to end; \
+         dlq replay Typo; dlq discard Typo --all
+         filter delete typo; filter detach -g Typo -t T; broker elect typo; broker drain typo; \
+         timer recall T -k typo; user delete typo",
     ) {
         let (_, shown) = typed(&lab, &line);
         assert!(!shown.contains("Go on?"), "{line}: {shown}");

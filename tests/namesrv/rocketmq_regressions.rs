@@ -258,9 +258,10 @@ fn old_and_odd_registrations_are_understood() {
     let mut old = broker.request();
     old.version = 36;
     old.ext.remove("bodyCrc32");
-    let old = old.with_body(
-        r#"{"dataVersion":{"counter":2,"timestatmp":70},"topicConfigTable":{"x":{"topicName":"TOld","readQueueNums":3,"writeQueueNums":2}}}"#,
-    );
+    let old = old.with_body(concat!(
+        r#"{"dataVersion":{"counter":2,"timestatmp":70},"#,
+        r#""topicConfigTable":{"x":{"topicName":"TOld","readQueueNums":3,"writeQueueNums":2}}}"#,
+    ));
     assert_eq!(peer.call(old.clone()).code, 0);
     assert_eq!(queues(&mut peer, "TOld"), [(3, 2, 6)]);
     let filters = peer.route("TX").unwrap().filter_server_table;

@@ -35,8 +35,8 @@ use crate::mqadmin::support::{Run, WAIT, finish, tool};
 const READY: &str = "mini-MQ is ready";
 const SMALL_LOG: &str = "--set mappedFileSizeCommitLog=8388608";
 /// Small index files, and no refusal of a disk that other tests have filled.
-const SMALL: &str = "--set maxHashSlotNum=5000 --set maxIndexNum=40000 --set diskSpaceWarningLevelRatio=100 --set \
-    diskSpaceCleanForciblyRatio=100";
+const SMALL: &str = "--set maxHashSlotNum=5000 --set maxIndexNum=40000 --set diskSpaceWarningLevelRatio=100 \
+    --set diskSpaceCleanForciblyRatio=100";
 const PORTS_PER_NODE: u16 = 20;
 
 /// Machines with the numbers 0, 1, …, and the folder in which their commands run. It has `cluster.key`.

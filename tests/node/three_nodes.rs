@@ -219,8 +219,8 @@ fn set_and_apply_work_and_a_key_that_is_changed_later_survives_a_restart() {
     let mut machines = Machines::new(1);
     std::fs::write(machines.path("cluster.yml"), "topics:\n  Applied: {}\n").unwrap();
     std::fs::create_dir_all(machines.path("data-0/lost+found")).unwrap();
-    let options = "--key cluster.key --apply cluster.yml --set flushDiskType=ASYNC_FLUSH --set \
-                   tls.server.mode=permissive --filter-servers 0";
+    let options = "--key cluster.key --apply cluster.yml --set flushDiskType=ASYNC_FLUSH \
+                   --set tls.server.mode=permissive --filter-servers 0";
     machines.start_all(&[0], options);
     assert_says(&machines.ok("topic list"), &["Applied"]);
     assert_eq!(machines.broker_key(0, "flushDiskType"), "ASYNC_FLUSH");

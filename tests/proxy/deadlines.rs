@@ -38,7 +38,9 @@ impl Service for EmptyCluster {
             let address = answers.connection().local().to_string();
             let route = json!({
                 "brokerDatas": BROKERS.map(|name| json!({"brokerName": name, "brokerAddrs": {"0": address}})),
-                "queueDatas": BROKERS.map(|name| json!({"brokerName": name, "perm": 6, "readQueueNums": 1, "writeQueueNums": 1})),
+                "queueDatas": BROKERS.map(|name| json!({
+                    "brokerName": name, "perm": 6, "readQueueNums": 1, "writeQueueNums": 1
+                })),
             });
             answer = answer.with_body(route.to_string());
         }

@@ -130,7 +130,8 @@ async fn rights_belong_to_the_names_with_their_namespace() {
     let accounts = "
 globalWhiteRemoteAddresses: [127.0.0.1]
 accounts:
-  - { accessKey: the-user, secretKey: user-secret, topicPerms: [live%T=PUB|SUB, U=PUB|SUB], groupPerms: [live%G=SUB, H=SUB] }
+  - { accessKey: the-user, secretKey: user-secret, topicPerms: [live%T=PUB|SUB, U=PUB|SUB], \
+      groupPerms: [live%G=SUB, H=SUB] }
 ";
     std::fs::write(&file, accounts).unwrap();
     let (_lab, nobody) = start(

@@ -265,7 +265,13 @@ fn stock_clients_get_the_address_of_the_balancer_and_it_finds_the_master() {
         cluster.addr(&master)
     );
 
-    let consumer = json!({ "groupName": "G", "consumeType": "CONSUME_PASSIVELY", "messageModel": "CLUSTERING", "consumeFromWhere": "CONSUME_FROM_LAST_OFFSET", "subscriptionDataSet": [] });
+    let consumer = json!({
+        "groupName": "G",
+        "consumeType": "CONSUME_PASSIVELY",
+        "messageModel": "CLUSTERING",
+        "consumeFromWhere": "CONSUME_FROM_LAST_OFFSET",
+        "subscriptionDataSet": [],
+    });
     let heartbeat = Command::request(request::HEART_BEAT)
         .with_body(json!({ "clientID": "twice", "consumerDataSet": [consumer] }).to_string());
     let mut wires = [(); 2].map(|()| Wire::connect(cluster.addr(&master)).unwrap());

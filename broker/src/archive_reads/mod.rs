@@ -131,8 +131,9 @@ impl ArchiveReads {
 
     fn reader(&self) -> io::Result<&Reader> {
         self.reader.as_ref().ok_or_else(|| {
-            io::Error::other("these messages are archived, but this broker has no archiveLocation: set it, and restart \
-                the broker")
+            io::Error::other(
+                "these messages are archived, but this broker has no archiveLocation: set it, and restart the broker",
+            )
         })
     }
 

@@ -160,7 +160,9 @@ impl Archiver {
         let limit = storage.time_limit(limit);
         tokio::select! {
             biased;
-            () = self.stopping.cancelled() => Err(Refusal::unavailable(RefusalKind::Stopping, "The broker is stopping")),
+            () = self.stopping.cancelled() => {
+                Err(Refusal::unavailable(RefusalKind::Stopping, "The broker is stopping"))
+            }
             answer = request => answer.map_err(|error| Refusal::error(error.to_string())),
             () = tokio::time::sleep(limit) => Err(Refusal::error(format!(
                 "{storage} has not answered within {} s: check the storage, and the network to it",

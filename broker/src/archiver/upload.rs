@@ -175,7 +175,12 @@ impl Archiver {
         }
         write_edits(&mut writer, topic, edits)?;
         if !built.damaged.is_empty() {
-            tracing::error!(topic, messages = count_offsets(&built.damaged), log = ?built.log_range, "damaged messages are left out of the archive");
+            tracing::error!(
+                topic,
+                messages = count_offsets(&built.damaged),
+                log = ?built.log_range,
+                "damaged messages are left out of the archive"
+            );
         }
         Ok(true)
     }

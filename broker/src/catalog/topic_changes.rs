@@ -258,7 +258,12 @@ impl Catalog {
         requested: &FullTopic,
         content: &Content,
     ) -> Result<(), Refusal> {
-        let is_draining = |set: &String| matches!(content.get::<SetEntry>(set), Ok(Some(set)) if set.state != SetState::Active);
+        let is_draining = |set: &String| {
+            matches!(
+                content.get::<SetEntry>(set),
+                Ok(Some(set)) if set.state != SetState::Active
+            )
+        };
         let may_be_copied_from = |(set, placement): (&String, &Placement)| {
             let is_leaving = is_draining(set) || entry.resize.is_some() && placement.write == 0;
             is_leaving && placement.read == requested.read_queue_nums

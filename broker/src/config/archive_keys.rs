@@ -25,7 +25,8 @@ minimq_common::config! {
         location: Option<String> = None, "archiveLocation";
         /// A topic's messages are copied to the archive in segments of this size. The master builds one at a time, in
         /// memory.
-        segment_bytes: ByteSize = ByteSize::mib(64), "archiveSegmentBytes", mutable, range(ByteSize(1 << 12)..=ByteSize(1 << 30));
+        segment_bytes: ByteSize = ByteSize::mib(64), "archiveSegmentBytes",
+            mutable, range(ByteSize(1 << 12)..=ByteSize(1 << 30));
         /// A smaller segment is copied when its oldest message has this age, ms, or half of `fileReservedTime`.
         delay_ms: i64 = 21_600_000, "archiveDelayMillis", mutable, range(0..=31_536_000_000);
         /// Memory for archived messages that are being read. For full speed, allow 2 MiB for each queue that is read at

@@ -42,54 +42,76 @@ minimq_common::config! {
         /// Creates the topic of `msgTraceTopicName` at start. Switch it on if clients write message traces.
         trace_topic_enable: bool = false, "traceTopicEnable", important;
         /// Threads for sends.
-        send_message_thread_pool_nums: i64 = 0, "sendMessageThreadPoolNums", ignored("requests run on their connection's task; there are no thread pools");
+        send_message_thread_pool_nums: i64 = 0, "sendMessageThreadPoolNums",
+            ignored("requests run on their connection's task; there are no thread pools");
         /// Threads that answer sends.
-        put_message_future_thread_pool_nums: i64 = 0, "putMessageFutureThreadPoolNums", ignored("requests run on their connection's task; there are no thread pools");
+        put_message_future_thread_pool_nums: i64 = 0, "putMessageFutureThreadPoolNums",
+            ignored("requests run on their connection's task; there are no thread pools");
         /// Threads for pulls.
-        pull_message_thread_pool_nums: i64 = 0, "pullMessageThreadPoolNums", ignored("requests run on their connection's task; there are no thread pools");
+        pull_message_thread_pool_nums: i64 = 0, "pullMessageThreadPoolNums",
+            ignored("requests run on their connection's task; there are no thread pools");
         /// Threads for replies of request-reply calls.
-        process_reply_message_thread_pool_nums: i64 = 0, "processReplyMessageThreadPoolNums", ignored("requests run on their connection's task; there are no thread pools");
+        process_reply_message_thread_pool_nums: i64 = 0, "processReplyMessageThreadPoolNums",
+            ignored("requests run on their connection's task; there are no thread pools");
         /// Threads for queries by key.
-        query_message_thread_pool_nums: i64 = 0, "queryMessageThreadPoolNums", ignored("requests run on their connection's task; there are no thread pools");
+        query_message_thread_pool_nums: i64 = 0, "queryMessageThreadPoolNums",
+            ignored("requests run on their connection's task; there are no thread pools");
         /// Threads for administration.
-        admin_broker_thread_pool_nums: i64 = 16, "adminBrokerThreadPoolNums", ignored("requests run on their connection's task; there are no thread pools");
+        admin_broker_thread_pool_nums: i64 = 16, "adminBrokerThreadPoolNums",
+            ignored("requests run on their connection's task; there are no thread pools");
         /// Threads for clients that disconnect.
-        client_manage_thread_pool_nums: i64 = 32, "clientManageThreadPoolNums", ignored("requests run on their connection's task; there are no thread pools");
+        client_manage_thread_pool_nums: i64 = 32, "clientManageThreadPoolNums",
+            ignored("requests run on their connection's task; there are no thread pools");
         /// Threads for offsets.
-        consumer_manage_thread_pool_nums: i64 = 32, "consumerManageThreadPoolNums", ignored("requests run on their connection's task; there are no thread pools");
+        consumer_manage_thread_pool_nums: i64 = 32, "consumerManageThreadPoolNums",
+            ignored("requests run on their connection's task; there are no thread pools");
         /// Threads for heartbeats.
-        heartbeat_thread_pool_nums: i64 = 0, "heartbeatThreadPoolNums", ignored("requests run on their connection's task; there are no thread pools");
+        heartbeat_thread_pool_nums: i64 = 0, "heartbeatThreadPoolNums",
+            ignored("requests run on their connection's task; there are no thread pools");
         /// Threads for ends of transactions.
-        end_transaction_thread_pool_nums: i64 = 0, "endTransactionThreadPoolNums", ignored("requests run on their connection's task; there are no thread pools");
+        end_transaction_thread_pool_nums: i64 = 0, "endTransactionThreadPoolNums",
+            ignored("requests run on their connection's task; there are no thread pools");
         /// Interval for exporting topics, groups and offsets to their files in `config/`, ms. The broker recovers these
         /// tables from its log, so a longer interval loses no offsets in a crash.
         flush_consumer_offset_interval: i64 = 5000, "flushConsumerOffsetInterval", mutable, range(0..=i64::MAX);
         /// Pause between writes of old offsets, ms.
-        flush_consumer_offset_history_interval: i64 = 60_000, "flushConsumerOffsetHistoryInterval", ignored("without effect in RocketMQ 4.9.8 too");
+        flush_consumer_offset_history_interval: i64 = 60_000, "flushConsumerOffsetHistoryInterval",
+            ignored("without effect in RocketMQ 4.9.8 too");
         /// Refuses transactional messages.
         reject_transaction_message: bool = false, "rejectTransactionMessage", mutable, important;
         /// Asks a web server for the name servers.
-        fetch_namesrv_addr_by_address_server: bool = false, "fetchNamesrvAddrByAddressServer", important, ignored("name servers are named by namesrvAddr, -n or NAMESRV_ADDR");
+        fetch_namesrv_addr_by_address_server: bool = false, "fetchNamesrvAddrByAddressServer",
+            important, ignored("name servers are named by namesrvAddr, -n or NAMESRV_ADDR");
         /// Sends that may wait for a thread.
-        send_thread_pool_queue_capacity: i64 = 10_000, "sendThreadPoolQueueCapacity", ignored("there is no queue between a connection and its handler");
+        send_thread_pool_queue_capacity: i64 = 10_000, "sendThreadPoolQueueCapacity",
+            ignored("there is no queue between a connection and its handler");
         /// Answers to sends that may wait for a thread.
-        put_thread_pool_queue_capacity: i64 = 10_000, "putThreadPoolQueueCapacity", ignored("there is no queue between a connection and its handler");
+        put_thread_pool_queue_capacity: i64 = 10_000, "putThreadPoolQueueCapacity",
+            ignored("there is no queue between a connection and its handler");
         /// Pulls that may wait for a thread.
-        pull_thread_pool_queue_capacity: i64 = 100_000, "pullThreadPoolQueueCapacity", ignored("there is no queue between a connection and its handler");
+        pull_thread_pool_queue_capacity: i64 = 100_000, "pullThreadPoolQueueCapacity",
+            ignored("there is no queue between a connection and its handler");
         /// Replies that may wait for a thread.
-        reply_thread_pool_queue_capacity: i64 = 10_000, "replyThreadPoolQueueCapacity", ignored("there is no queue between a connection and its handler");
+        reply_thread_pool_queue_capacity: i64 = 10_000, "replyThreadPoolQueueCapacity",
+            ignored("there is no queue between a connection and its handler");
         /// Queries that may wait for a thread.
-        query_thread_pool_queue_capacity: i64 = 20_000, "queryThreadPoolQueueCapacity", ignored("there is no queue between a connection and its handler");
+        query_thread_pool_queue_capacity: i64 = 20_000, "queryThreadPoolQueueCapacity",
+            ignored("there is no queue between a connection and its handler");
         /// Requests of disconnecting clients that may wait for a thread.
-        client_manager_thread_pool_queue_capacity: i64 = 1_000_000, "clientManagerThreadPoolQueueCapacity", ignored("there is no queue between a connection and its handler");
+        client_manager_thread_pool_queue_capacity: i64 = 1_000_000, "clientManagerThreadPoolQueueCapacity",
+            ignored("there is no queue between a connection and its handler");
         /// Requests about offsets that may wait for a thread.
-        consumer_manager_thread_pool_queue_capacity: i64 = 1_000_000, "consumerManagerThreadPoolQueueCapacity", ignored("there is no queue between a connection and its handler");
+        consumer_manager_thread_pool_queue_capacity: i64 = 1_000_000, "consumerManagerThreadPoolQueueCapacity",
+            ignored("there is no queue between a connection and its handler");
         /// Heartbeats that may wait for a thread.
-        heartbeat_thread_pool_queue_capacity: i64 = 50_000, "heartbeatThreadPoolQueueCapacity", ignored("there is no queue between a connection and its handler");
+        heartbeat_thread_pool_queue_capacity: i64 = 50_000, "heartbeatThreadPoolQueueCapacity",
+            ignored("there is no queue between a connection and its handler");
         /// Ends of transactions that may wait for a thread.
-        end_transaction_pool_queue_capacity: i64 = 100_000, "endTransactionPoolQueueCapacity", ignored("there is no queue between a connection and its handler");
+        end_transaction_pool_queue_capacity: i64 = 100_000, "endTransactionPoolQueueCapacity",
+            ignored("there is no queue between a connection and its handler");
         /// Filter servers that the broker starts itself.
-        filter_server_nums: i64 = 0, "filterServerNums", ignored("this broker starts no process; start mqfiltersrv beside it");
+        filter_server_nums: i64 = 0, "filterServerNums",
+            ignored("this broker starts no process; start mqfiltersrv beside it");
         /// A pull that finds no messages waits for as long as the client asks. If this is off, the pull waits for
         /// `shortPollingTimeMills`.
         long_polling_enable: bool = true, "longPollingEnable", mutable;
@@ -111,7 +133,8 @@ minimq_common::config! {
         /// Factor of messages in statistics for billing.
         commercial_base_count: i64 = 1, "commercialBaseCount", ignored("without effect in RocketMQ 4.9.8 too");
         /// Copies pulled messages through the heap instead of sending them from files.
-        transfer_msg_by_heap: bool = true, "transferMsgByHeap", ignored("pulled messages are always sent from memory, never with sendfile");
+        transfer_msg_by_heap: bool = true, "transferMsgByHeap",
+            ignored("pulled messages are always sent from memory, never with sendfile");
         /// Longest delay of a message.
         max_delay_time: i64 = 40, "maxDelayTime", ignored("without effect in RocketMQ 4.9.8 too");
         /// Name of the region that clients write into message traces.
@@ -122,19 +145,26 @@ minimq_common::config! {
         /// master's disk.
         slave_read_enable: bool = false, "slaveReadEnable", mutable;
         /// Stops groups that are further behind than `consumerFallbehindThreshold`.
-        disable_consume_if_consumer_read_slowly: bool = false, "disableConsumeIfConsumerReadSlowly", ignored("a slow consumer costs the others nothing here");
+        disable_consume_if_consumer_read_slowly: bool = false, "disableConsumeIfConsumerReadSlowly",
+            ignored("a slow consumer costs the others nothing here");
         /// Maximum lag of a group, bytes.
-        consumer_fallbehind_threshold: i64 = 17_179_869_184, "consumerFallbehindThreshold", ignored("a slow consumer costs the others nothing here");
+        consumer_fallbehind_threshold: i64 = 17_179_869_184, "consumerFallbehindThreshold",
+            ignored("a slow consumer costs the others nothing here");
         /// Refuses requests that wait too long for a thread.
-        broker_fast_failure_enable: bool = true, "brokerFastFailureEnable", ignored("there is no queue between a connection and its handler");
+        broker_fast_failure_enable: bool = true, "brokerFastFailureEnable",
+            ignored("there is no queue between a connection and its handler");
         /// How long a send may wait for a thread, ms.
-        wait_time_mills_in_send_queue: i64 = 200, "waitTimeMillsInSendQueue", ignored("there is no queue between a connection and its handler");
+        wait_time_mills_in_send_queue: i64 = 200, "waitTimeMillsInSendQueue",
+            ignored("there is no queue between a connection and its handler");
         /// How long a pull may wait for a thread, ms.
-        wait_time_mills_in_pull_queue: i64 = 5000, "waitTimeMillsInPullQueue", ignored("there is no queue between a connection and its handler");
+        wait_time_mills_in_pull_queue: i64 = 5000, "waitTimeMillsInPullQueue",
+            ignored("there is no queue between a connection and its handler");
         /// How long a heartbeat may wait for a thread, ms.
-        wait_time_mills_in_heartbeat_queue: i64 = 31_000, "waitTimeMillsInHeartbeatQueue", ignored("there is no queue between a connection and its handler");
+        wait_time_mills_in_heartbeat_queue: i64 = 31_000, "waitTimeMillsInHeartbeatQueue",
+            ignored("there is no queue between a connection and its handler");
         /// How long the end of a transaction may wait for a thread, ms.
-        wait_time_mills_in_transaction_queue: i64 = 3000, "waitTimeMillsInTransactionQueue", ignored("there is no queue between a connection and its handler");
+        wait_time_mills_in_transaction_queue: i64 = 3000, "waitTimeMillsInTransactionQueue",
+            ignored("there is no queue between a connection and its handler");
         /// Refuses sends before this time, ms since 1970.
         start_accept_send_request_time_stamp: i64 = 0, "startAcceptSendRequestTimeStamp", mutable, range(0..=i64::MAX);
         /// Tells clients that they may write message traces.

@@ -63,7 +63,8 @@ minimq_common::config! {
         /// Maximum number of messages that one group has received and not acknowledged.
         max_in_flight_per_group: i64 = 1_000_000, "maxInFlightPerGroup", mutable, range(1..=100_000_000);
         /// Maximum number of messages in flight of all groups together. The default is at least `maxInFlightPerGroup`.
-        max_in_flight: i64 = 10_000_000, "maxInFlight", mutable, range(1..=1_000_000_000), derived(|c| c.max_in_flight_per_group.max(10_000_000));
+        max_in_flight: i64 = 10_000_000, "maxInFlight",
+            mutable, range(1..=1_000_000_000), derived(|c| c.max_in_flight_per_group.max(10_000_000));
         /// In topics of type `PRIORITY`, a higher number is a higher priority. With `false`, priority 0 is delivered
         /// first.
         priority_order_asc: bool = true, "priorityOrderAsc", mutable;
@@ -74,15 +75,19 @@ minimq_common::config! {
         max_queue_locks: usize = 500_000, "maxQueueLocks", mutable, range(1..=100_000_000);
         /// Maximum memory for large pending requests, bytes. These requests wait for messages, for their turn, or for
         /// another client.
-        max_pending_request_bytes: ByteSize = ByteSize::mib(256), "maxPendingRequestBytes", mutable, range(ByteSize(1 << 16)..=ByteSize(1 << 40));
+        max_pending_request_bytes: ByteSize = ByteSize::mib(256), "maxPendingRequestBytes",
+            mutable, range(ByteSize(1 << 16)..=ByteSize(1 << 40));
         /// Maximum memory for the members of groups and their subscriptions.
-        max_subscription_bytes: ByteSize = ByteSize::mib(512), "maxSubscriptionBytes", mutable, range(ByteSize(1 << 16)..=ByteSize(1 << 40));
+        max_subscription_bytes: ByteSize = ByteSize::mib(512), "maxSubscriptionBytes",
+            mutable, range(ByteSize(1 << 16)..=ByteSize(1 << 40));
         /// Rate at which the scrub reads the whole log again and again, to find damage in it, in the queues and in the
         /// index. Raise it if a pass takes longer than messages are kept. 0 switches the scrub off.
-        scrub_bytes_per_second: ByteSize = ByteSize::mib(4), "scrubBytesPerSecond", mutable, range(ByteSize(0)..=ByteSize(1 << 34));
+        scrub_bytes_per_second: ByteSize = ByteSize::mib(4), "scrubBytesPerSecond",
+            mutable, range(ByteSize(0)..=ByteSize(1 << 34));
         /// Maximum memory for recognising repeated sends on topics with `dedup.window`. At this limit, the busiest
         /// topics get shorter windows.
-        max_dedup_bytes: ByteSize = ByteSize::mib(128), "maxDedupBytes", mutable, range(ByteSize(1 << 12)..=ByteSize(1 << 35));
+        max_dedup_bytes: ByteSize = ByteSize::mib(128), "maxDedupBytes",
+            mutable, range(ByteSize(1 << 12)..=ByteSize(1 << 35));
         /// Mode of stock consumers that let the broker assign their queues: `PULL`, or `POP` for receive mode.
         /// `mqadmin group mode` overrides this default.
         default_message_request_mode: RequestMode = RequestMode::Pull, "defaultMessageRequestMode", mutable;

@@ -11,17 +11,24 @@ minimq_common::config! {
         /// folder, on a disk with room for the log.
         store_path_root_dir: PathBuf = super::values::default_store_path(), "storePathRootDir", important;
         /// Folders of the log, separated by `,`. New files go to them in turn. Use one folder for each disk.
-        store_path_commit_log: String = String::new(), "storePathCommitLog", important, derived(|c| c.store_path_root_dir.join("commitlog").display().to_string());
+        store_path_commit_log: String = String::new(), "storePathCommitLog",
+            important, derived(|c| c.store_path_root_dir.join("commitlog").display().to_string());
         /// Folder of DLedger's log.
-        store_path_dledger_commit_log: Option<String> = None, "storePathDLedgerCommitLog", important, ignored("there is no DLedger mode");
+        store_path_dledger_commit_log: Option<String> = None, "storePathDLedgerCommitLog",
+            important, ignored("there is no DLedger mode");
         /// Folder of the consume queues. RocketMQ's own broker.conf files set it, though it has no effect there either.
-        store_path_consume_queue: PathBuf = PathBuf::new(), "storePathConsumeQueue", ignored("always consumequeue below storePathRootDir"), derived(|c| c.store_path_root_dir.join("consumequeue"));
+        store_path_consume_queue: PathBuf = PathBuf::new(), "storePathConsumeQueue",
+            ignored("always consumequeue below storePathRootDir"),
+            derived(|c| c.store_path_root_dir.join("consumequeue"));
         /// Folder of the index of keys.
-        store_path_index: PathBuf = PathBuf::new(), "storePathIndex", ignored("always index below storePathRootDir"), derived(|c| c.store_path_root_dir.join("index"));
+        store_path_index: PathBuf = PathBuf::new(), "storePathIndex",
+            ignored("always index below storePathRootDir"), derived(|c| c.store_path_root_dir.join("index"));
         /// File with the progress of the flushes.
-        store_checkpoint: PathBuf = PathBuf::new(), "storeCheckpoint", ignored("always checkpoint below storePathRootDir"), derived(|c| c.store_path_root_dir.join("checkpoint"));
+        store_checkpoint: PathBuf = PathBuf::new(), "storeCheckpoint",
+            ignored("always checkpoint below storePathRootDir"), derived(|c| c.store_path_root_dir.join("checkpoint"));
         /// File that exists while a broker runs.
-        abort_file: PathBuf = PathBuf::new(), "abortFile", ignored("always abort below storePathRootDir"), derived(|c| c.store_path_root_dir.join("abort"));
+        abort_file: PathBuf = PathBuf::new(), "abortFile",
+            ignored("always abort below storePathRootDir"), derived(|c| c.store_path_root_dir.join("abort"));
         /// Folders of the log that get no new files, separated by `,`. Use it for disks that will be removed.
         read_only_commit_log_store_paths: Option<String> = None, "readOnlyCommitLogStorePaths";
         /// Size of a log file, bytes. A file must be larger than the largest message. Retention deletes only whole
@@ -34,14 +41,17 @@ minimq_common::config! {
         /// Size of an extension file, bytes.
         mapped_file_size_consume_queue_ext: i64 = 50_331_648, "mappedFileSizeConsumeQueueExt";
         /// Bits for filters in a queue's extension.
-        bit_map_length_consume_queue_ext: i64 = 64, "bitMapLengthConsumeQueueExt", ignored("follows from the filter keys, as in RocketMQ");
+        bit_map_length_consume_queue_ext: i64 = 64, "bitMapLengthConsumeQueueExt",
+            ignored("follows from the filter keys, as in RocketMQ");
         /// Acknowledged messages are on disk after this time, ms (`ASYNC_FLUSH`). Lower it to lose fewer messages in a
         /// power cut.
         flush_interval_commit_log: i64 = 500, "flushIntervalCommitLog", mutable, important, range(0..=i64::MAX);
         /// Pause between copies from the off-heap pool to the log, ms.
-        commit_interval_commit_log: i64 = 200, "commitIntervalCommitLog", important, ignored("appends write the mapped file directly; there is no off-heap pool");
+        commit_interval_commit_log: i64 = 200, "commitIntervalCommitLog",
+            important, ignored("appends write the mapped file directly; there is no off-heap pool");
         /// Kind of lock around appends.
-        use_reentrant_lock_when_put_message: bool = true, "useReentrantLockWhenPutMessage", ignored("the append lock is of one kind");
+        use_reentrant_lock_when_put_message: bool = true, "useReentrantLockWhenPutMessage",
+            ignored("the append lock is of one kind");
         /// Flushes at regular intervals (`flushIntervalCommitLog`). If this is off, a send can start a flush earlier.
         flush_commit_log_timed: bool = true, "flushCommitLogTimed", mutable, important;
         /// Interval between flushes of the consume queues, ms. After a crash, unflushed entries are rebuilt from the
@@ -54,9 +64,11 @@ minimq_common::config! {
         /// Pause after deleting queue files, ms.
         delete_consume_queue_files_interval: i64 = 100, "deleteConsumeQueueFilesInterval", mutable, range(0..=i64::MAX);
         /// How long a deleted file may be read, ms.
-        destroy_maped_file_interval_forcibly: i64 = 120_000, "destroyMapedFileIntervalForcibly", ignored("a deleted file's pages live until the last reader is done");
+        destroy_maped_file_interval_forcibly: i64 = 120_000, "destroyMapedFileIntervalForcibly",
+            ignored("a deleted file's pages live until the last reader is done");
         /// Tries again to delete a file that is still read, ms.
-        redelete_hanged_file_interval: i64 = 120_000, "redeleteHangedFileInterval", ignored("a deleted file's pages live until the last reader is done");
+        redelete_hanged_file_interval: i64 = 120_000, "redeleteHangedFileInterval",
+            ignored("a deleted file's pages live until the last reader is done");
         /// Hours of the day at which expired files are deleted, for example `04` or `04;16`, in the machine's time
         /// zone. Choose hours with little traffic.
         delete_when: super::values::Hours = super::values::Hours::default(), "deleteWhen", mutable, important;
@@ -67,7 +79,8 @@ minimq_common::config! {
         /// `cleanFileForciblyEnable`. Raise it if consumers may be down for longer; lower it to save disk space.
         file_reserved_time: i64 = 72, "fileReservedTime", mutable, important, range(0..=1_000_000);
         /// Entries of the index that may wait.
-        put_msg_index_hight_water: i64 = 600_000, "putMsgIndexHightWater", ignored("without effect in RocketMQ 4.9.8 too");
+        put_msg_index_hight_water: i64 = 600_000, "putMsgIndexHightWater",
+            ignored("without effect in RocketMQ 4.9.8 too");
         /// Maximum size of a message's body, bytes. Producers have their own limit. Raise both to send larger messages.
         max_message_size: i64 = 4_194_304, "maxMessageSize", mutable, range(1..=16_000_000);
         /// Verifies the checksum of each message that crash recovery reads.
@@ -79,32 +92,42 @@ minimq_common::config! {
         /// `flushCommitLogThoroughInterval`.
         flush_commit_log_least_pages: i64 = 4, "flushCommitLogLeastPages", mutable, range(0..=i64::MAX);
         /// Fewer pages than this stay in the off-heap pool.
-        commit_commit_log_least_pages: i64 = 4, "commitCommitLogLeastPages", ignored("appends write the mapped file directly; there is no off-heap pool");
+        commit_commit_log_least_pages: i64 = 4, "commitCommitLogLeastPages",
+            ignored("appends write the mapped file directly; there is no off-heap pool");
         /// Pages between two flushes while a new file is written with zeros.
-        flush_least_pages_when_warm_maped_file: i64 = 4096, "flushLeastPagesWhenWarmMapedFile", ignored("files are always populated ahead of the append position");
+        flush_least_pages_when_warm_maped_file: i64 = 4096, "flushLeastPagesWhenWarmMapedFile",
+            ignored("files are always populated ahead of the append position");
         /// If fewer pages of a queue than this are unflushed, they wait for a later flush, at most for
         /// `flushConsumeQueueThoroughInterval`.
         flush_consume_queue_least_pages: i64 = 2, "flushConsumeQueueLeastPages", mutable, range(0..=i64::MAX);
         /// Interval after which the log is flushed regardless of `flushCommitLogLeastPages`, ms. Default:
         /// `flushIntervalCommitLog`.
-        flush_commit_log_thorough_interval: i64 = 500, "flushCommitLogThoroughInterval", mutable, derived(|c| c.flush_interval_commit_log), range(0..=i64::MAX);
+        flush_commit_log_thorough_interval: i64 = 500, "flushCommitLogThoroughInterval",
+            mutable, derived(|c| c.flush_interval_commit_log), range(0..=i64::MAX);
         /// Interval for emptying the off-heap pool, ms.
-        commit_commit_log_thorough_interval: i64 = 200, "commitCommitLogThoroughInterval", ignored("appends write the mapped file directly; there is no off-heap pool");
+        commit_commit_log_thorough_interval: i64 = 200, "commitCommitLogThoroughInterval",
+            ignored("appends write the mapped file directly; there is no off-heap pool");
         /// Interval after which all queues are flushed regardless of `flushConsumeQueueLeastPages`, ms.
-        flush_consume_queue_thorough_interval: i64 = 60_000, "flushConsumeQueueThoroughInterval", mutable, range(0..=i64::MAX);
+        flush_consume_queue_thorough_interval: i64 = 60_000, "flushConsumeQueueThoroughInterval",
+            mutable, range(0..=i64::MAX);
         /// Maximum number of bytes in the answer to a pull of new messages. Raise it if large messages keep batches
         /// small.
-        max_transfer_bytes_on_message_in_memory: i64 = 262_144, "maxTransferBytesOnMessageInMemory", mutable, important, range(0..=i64::MAX);
+        max_transfer_bytes_on_message_in_memory: i64 = 262_144, "maxTransferBytesOnMessageInMemory",
+            mutable, important, range(0..=i64::MAX);
         /// Maximum number of new messages in the answer to a pull. A consumer may ask for fewer.
-        max_transfer_count_on_message_in_memory: i64 = 1024, "maxTransferCountOnMessageInMemory", mutable, important, range(0..=i64::MAX);
+        max_transfer_count_on_message_in_memory: i64 = 1024, "maxTransferCountOnMessageInMemory",
+            mutable, important, range(0..=i64::MAX);
         /// Maximum number of bytes in the answer to a pull of old messages, which are read from disk. Raise it for
         /// consumers that must catch up.
-        max_transfer_bytes_on_message_in_disk: i64 = 262_144, "maxTransferBytesOnMessageInDisk", mutable, important, range(0..=i64::MAX);
+        max_transfer_bytes_on_message_in_disk: i64 = 262_144, "maxTransferBytesOnMessageInDisk",
+            mutable, important, range(0..=i64::MAX);
         /// Maximum number of old messages in the answer to a pull. A consumer may ask for fewer.
-        max_transfer_count_on_message_in_disk: i64 = 1024, "maxTransferCountOnMessageInDisk", mutable, important, range(0..=i64::MAX);
+        max_transfer_count_on_message_in_disk: i64 = 1024, "maxTransferCountOnMessageInDisk",
+            mutable, important, range(0..=i64::MAX);
         /// Size of the log's tail that is assumed to be cached, as a percentage of the machine's memory. Pulls treat
         /// messages in that tail as new, and earlier ones as old. Lower it if other programs use much of the memory.
-        access_message_in_memory_max_ratio: i32 = 40, "accessMessageInMemoryMaxRatio", mutable, important, range(0..=95);
+        access_message_in_memory_max_ratio: i32 = 40, "accessMessageInMemoryMaxRatio",
+            mutable, important, range(0..=95);
         /// Keeps an index to find messages by key and id. Switch it off to save CPU time and disk space if nobody
         /// searches by key or unique id.
         message_index_enable: bool = true, "messageIndexEnable", important;
@@ -171,14 +194,16 @@ minimq_common::config! {
         slave_timeout: i64 = 3000, "slaveTimeout", mutable, range(0..=i64::MAX);
         /// Delays of the levels 1, 2, …, separated by spaces, with the units `s`, `m`, `h` or `d`. Append levels if you
         /// need other delays, on the master and its slaves alike.
-        message_delay_level: String = "1s 5s 10s 30s 1m 2m 3m 4m 5m 6m 7m 8m 9m 10m 20m 30m 1h 2h".into(), "messageDelayLevel";
+        message_delay_level: String = "1s 5s 10s 30s 1m 2m 3m 4m 5m 6m 7m 8m 9m 10m 20m 30m 1h 2h".into(),
+            "messageDelayLevel";
         /// Interval for exporting the progress of delayed messages to `config/delayOffset.json`, ms.
         flush_delay_offset_interval: i64 = 10_000, "flushDelayOffsetInterval", mutable, range(0..=i64::MAX);
         /// If the disk is nearly full, deletes the oldest messages before they expire, to make room for new ones.
         /// Switch it off if refusing sends is better than losing old messages.
         clean_file_forcibly_enable: bool = true, "cleanFileForciblyEnable", mutable, important;
         /// Writes new files with zeros before they are used.
-        warm_maped_file_enable: bool = false, "warmMapedFileEnable", ignored("files are always populated ahead of the append position");
+        warm_maped_file_enable: bool = false, "warmMapedFileEnable",
+            ignored("files are always populated ahead of the append position");
         /// Lets a slave correct a consumer's out-of-range offset, as a master does.
         offset_check_in_slave: bool = false, "offsetCheckInSlave", mutable;
         /// Logs stacks if an append takes long.
@@ -192,11 +217,14 @@ minimq_common::config! {
         /// Maximum number of results of a query by unique key.
         default_query_max_num: i64 = 32, "defaultQueryMaxNum", mutable, range(0..=i64::MAX);
         /// Appends to an off-heap pool first.
-        transient_store_pool_enable: bool = false, "transientStorePoolEnable", important, ignored("appends write the mapped file directly; there is no off-heap pool");
+        transient_store_pool_enable: bool = false, "transientStorePoolEnable",
+            important, ignored("appends write the mapped file directly; there is no off-heap pool");
         /// Files of the off-heap pool.
-        transient_store_pool_size: i64 = 5, "transientStorePoolSize", ignored("appends write the mapped file directly; there is no off-heap pool");
+        transient_store_pool_size: i64 = 5, "transientStorePoolSize",
+            ignored("appends write the mapped file directly; there is no off-heap pool");
         /// Refuses sends while the off-heap pool is empty.
-        fast_fail_if_no_buffer_in_store_pool: bool = false, "fastFailIfNoBufferInStorePool", ignored("appends write the mapped file directly; there is no off-heap pool");
+        fast_fail_if_no_buffer_in_store_pool: bool = false, "fastFailIfNoBufferInStorePool",
+            ignored("appends write the mapped file directly; there is no off-heap pool");
         /// Replicates the log with DLedger.
         enable_dleger_commit_log: bool = false, "enableDLegerCommitLog", ignored("there is no DLedger mode");
         /// Name of the DLedger group.
@@ -220,14 +248,14 @@ minimq_common::config! {
         /// Maximum number of light queues.
         max_lmq_consume_queue_num: i64 = 20_000, "maxLmqConsumeQueueNum", ignored("there are no light queues");
         /// Delivers delayed messages without waiting for each.
-        enable_schedule_async_deliver: bool = false, "enableScheduleAsyncDeliver", ignored("one thread delivers \
-            delayed messages one by one, and retries after a failure");
+        enable_schedule_async_deliver: bool = false, "enableScheduleAsyncDeliver",
+            ignored("one thread delivers delayed messages one by one, and retries after a failure");
         /// Maximum number of pending deliveries of delayed messages.
-        schedule_async_deliver_max_pending_limit: i64 = 2000, "scheduleAsyncDeliverMaxPendingLimit", ignored("one \
-            thread delivers delayed messages one by one, and retries after a failure");
+        schedule_async_deliver_max_pending_limit: i64 = 2000, "scheduleAsyncDeliverMaxPendingLimit",
+            ignored("one thread delivers delayed messages one by one, and retries after a failure");
         /// Number of failures after which the delivery of delayed messages pauses.
-        schedule_async_deliver_max_resend_num2_blocked: i64 = 3, "scheduleAsyncDeliverMaxResendNum2Blocked", ignored("one \
-            thread delivers delayed messages one by one, and retries after a failure");
+        schedule_async_deliver_max_resend_num2_blocked: i64 = 3, "scheduleAsyncDeliverMaxResendNum2Blocked",
+            ignored("one thread delivers delayed messages one by one, and retries after a failure");
     }
 }
 

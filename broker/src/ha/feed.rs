@@ -267,7 +267,9 @@ impl Replication {
         };
         tokio::select! {
             biased;
-            () = wait_until_revoked(self.access.as_deref(), peer.ip(), account.as_deref()) => Err(FeedError::AccessRevoked),
+            () = wait_until_revoked(self.access.as_deref(), peer.ip(), account.as_deref()) => {
+                Err(FeedError::AccessRevoked)
+            }
             ended = read_acks => ended,
             ended = self.send_log(writer, peer, at, framed, users, &step_down_token) => ended,
             () = has_left => Err(FeedError::Left),

@@ -226,7 +226,9 @@ impl Follower<'_> {
             let ended = tokio::select! {
                 biased;
                 Err(ended) = self.follow(&master) => ended,
-                _ = address_watch.wait_for(|now| now.as_ref() != Some(&master)), if uses_elections => CopyError::OtherMaster,
+                _ = address_watch.wait_for(|now| now.as_ref() != Some(&master)), if uses_elections => {
+                    CopyError::OtherMaster
+                }
             };
             // This attempt never reached the master, so mark the master as unreachable. A connection that worked and
             // then broke does not count: that mark could make a lagging slave report itself as ready while it

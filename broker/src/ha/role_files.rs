@@ -20,7 +20,8 @@ const ROLE_FILE: &str = "config/role.properties";
 const MASTER_FILE: &str = "config/master.properties";
 /// The `brokerName` of the set whose messages the store has. A store that was never replicated has no such file.
 const SET_FILE: &str = "config/set.properties";
-const ROLE_FILE_HEADER: &str = "# Written by mqadmin electMaster. It counts more than brokerRole and brokerId of the configuration.
+const ROLE_FILE_HEADER: &str = "\
+# Written by mqadmin electMaster. It counts more than brokerRole and brokerId of the configuration.
 # To have those count again, delete this file while the broker is stopped.
 ";
 

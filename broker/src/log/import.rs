@@ -84,7 +84,11 @@ fn log_changes(path: &Path, before: &Value, after: &Value) {
     changes.retain(|change| !change.starts_with("/dataVersion"));
     if !changes.is_empty() {
         let listed = changes[..changes.len().min(MAX_LOGGED_CHANGES)].join("; ");
-        tracing::warn!(path = %path.display(), count = changes.len(), "the file changes values of the journal: {listed}");
+        tracing::warn!(
+            path = %path.display(),
+            count = changes.len(),
+            "the file changes values of the journal: {listed}"
+        );
     }
 }
 
@@ -126,8 +130,11 @@ fn accept_or_quarantine(name: &str, path: &Path, log: &StoreLog, config: &Broker
     };
     let quarantine_path = path.with_extension("json.refused");
     let _ = std::fs::copy(path, &quarantine_path);
-    tracing::error!(path = %path.display(), "the file is not used ({reason}): the table comes from the journal, and \
-        the file is kept as {}", quarantine_path.display());
+    tracing::error!(
+        path = %path.display(),
+        "the file is not used ({reason}): the table comes from the journal, and the file is kept as {}",
+        quarantine_path.display()
+    );
     false
 }
 

@@ -275,43 +275,55 @@ mod tests {
     use super::*;
 
     proptest! {
-            /// The model has an entry for each message.
-            #[test]
-            fn runs_behave_as_single_messages(steps in prop::collection::vec((0..3, 0..40_i64, 1..9_i64, 0..3_u32, 0..9_i64), 0..60)) {
-    let mut queue = InFlightQueue::default();
-    let mut model = BTreeMap::<i64, PendingRun>::new();
-                for (kind, start, len, group_hash, due_ms) in steps {
-                    let offsets = start..start + if group_hash == 0 { len } else { 1 };
-    let attempts = due_ms as u32 % 2;
-    let len = (offsets.end - start) as u32;
-                    let run = PendingRun { len: 1, attempts, group_hash, holder: 0, delivered_ms: 1, due_ms };
-                    match kind {
-                        0 => {
-                            model.extend(offsets.map(|offset| (offset, run)));
-                            queue.apply(Step::AddPending(start, PendingRun { len, ..run }));
-                        }
-                        1 => {
-                            model.range_mut(offsets.clone()).for_each(|(_, run)| (run.due_ms, run.attempts) = (due_ms, attempts));
-                            queue.apply(Step::Delay { offsets, due_ms, attempts, holder: 0 });
-                        }
-                        _ => {
-                            model.retain(|offset, _| !offsets.contains(offset));
-                            queue.apply(Step::End(offsets));
-                        }
+        /// The model has an entry for each message.
+        #[test]
+        fn runs_behave_as_single_messages(
+            steps in prop::collection::vec((0..3, 0..40_i64, 1..9_i64, 0..3_u32, 0..9_i64), 0..60)
+        ) {
+            let mut queue = InFlightQueue::default();
+            let mut model = BTreeMap::<i64, PendingRun>::new();
+            for (kind, start, len, group_hash, due_ms) in steps {
+                let offsets = start..start + if group_hash == 0 { len } else { 1 };
+                let attempts = due_ms as u32 % 2;
+                let len = (offsets.end - start) as u32;
+                let run = PendingRun { len: 1, attempts, group_hash, holder: 0, delivered_ms: 1, due_ms };
+                match kind {
+                    0 => {
+                        model.extend(offsets.map(|offset| (offset, run)));
+                        queue.apply(Step::AddPending(start, PendingRun { len, ..run }));
                     }
-                    let mut again = InFlightQueue::default();
-                    queue.steps().for_each(|step| again.apply(step));
-                    let is_first = |offset: i64, run: &PendingRun| run.group_hash == 0 || model.range(..offset).all(|(_, other)| other.group_hash != run.group_hash);
-                    let due = model.iter().filter(|(offset, run)| run.due_ms < 5 && is_first(**offset, run));
-                    let due: BTreeSet<_> = due.map(|(offset, _)| *offset).collect();
-                    for queue in [&queue, &again] {
-                        let found = queue.due(5).flat_map(|(start, run)| start..start + i64::from(run.len));
-                        prop_assert_eq!(&found.into_iter().collect::<BTreeSet<_>>(), &due);
-                        prop_assert_eq!(queue.pending() as usize, model.len());
-                        prop_assert_eq!(queue.untried() as usize, model.values().filter(|run| run.attempts == 0).count());
-                        prop_assert_eq!(queue.consumer_offset(), model.keys().next().copied().unwrap_or(queue.cursor()));
+                    1 => {
+                        model
+                            .range_mut(offsets.clone())
+                            .for_each(|(_, run)| (run.due_ms, run.attempts) = (due_ms, attempts));
+                        queue.apply(Step::Delay { offsets, due_ms, attempts, holder: 0 });
                     }
+                    _ => {
+                        model.retain(|offset, _| !offsets.contains(offset));
+                        queue.apply(Step::End(offsets));
+                    }
+                }
+                let mut again = InFlightQueue::default();
+                queue.steps().for_each(|step| again.apply(step));
+                let is_first = |offset: i64, run: &PendingRun| {
+                    run.group_hash == 0 || model.range(..offset).all(|(_, other)| other.group_hash != run.group_hash)
+                };
+                let due = model.iter().filter(|(offset, run)| run.due_ms < 5 && is_first(**offset, run));
+                let due: BTreeSet<_> = due.map(|(offset, _)| *offset).collect();
+                for queue in [&queue, &again] {
+                    let found = queue.due(5).flat_map(|(start, run)| start..start + i64::from(run.len));
+                    prop_assert_eq!(&found.into_iter().collect::<BTreeSet<_>>(), &due);
+                    prop_assert_eq!(queue.pending() as usize, model.len());
+                    prop_assert_eq!(
+                        queue.untried() as usize,
+                        model.values().filter(|run| run.attempts == 0).count()
+                    );
+                    prop_assert_eq!(
+                        queue.consumer_offset(),
+                        model.keys().next().copied().unwrap_or(queue.cursor())
+                    );
                 }
             }
         }
+    }
 }

@@ -90,7 +90,9 @@ impl Transactions {
                 biased;
                 () = self.stopping.cancelled() => return,
                 () = tokio::time::sleep(next_check) => None,
-                () = self.waiting.state.half_messages_block_cleanup.notified() => Some(self.waiting.moves_below().unwrap_or(0)),
+                () = self.waiting.state.half_messages_block_cleanup.notified() => {
+                    Some(self.waiting.moves_below().unwrap_or(0))
+                }
             };
             if self.check_round(moves_below).await.is_err() {
                 tracing::error!("a round over half messages failed; the next one is tried in time");

@@ -405,7 +405,10 @@ async fn a_batch_ends_exactly_its_messages_and_an_idle_group_writes_nothing() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn retries_follow_the_policy_and_the_last_attempt_makes_a_dead_letter() {
     let scene = Scene::with(&[], &["a", "b"]).await;
-    scene.group(r#""retryMaxTimes":2,"groupRetryPolicy":{"type":"EXPONENTIAL","exponentialRetryPolicy":{"initial":2000,"multiplier":3}}"#).await;
+    scene.group(concat!(
+        r#""retryMaxTimes":2,"#,
+        r#""groupRetryPolicy":{"type":"EXPONENTIAL","exponentialRetryPolicy":{"initial":2000,"multiplier":3}}"#,
+    )).await;
     let fail = |one: &Got| {
         one.change(-1)
             .with_ext("outcome", "retry")

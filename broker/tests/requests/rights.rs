@@ -21,7 +21,8 @@ use super::transactions::{Half, end};
 /// Ann may do everything except to use Bob's topic. The names of the two topics have one hash.
 pub(super) const ACCOUNTS: &str = "accounts:
 - {accessKey: the-admin, secretKey: the-secret, admin: true}
-- {accessKey: account-ann, secretKey: the-secret, defaultTopicPerm: PUB|SUB, defaultGroupPerm: SUB, topicPerms: [BB=DENY]}
+- {accessKey: account-ann, secretKey: the-secret, defaultTopicPerm: PUB|SUB, defaultGroupPerm: SUB, \
+   topicPerms: [BB=DENY]}
 - {accessKey: account-bob, secretKey: the-secret, topicPerms: [BB=PUB|SUB], groupPerms: [G=SUB]}
 - {accessKey: no-rights, secretKey: the-secret}
 ";

@@ -168,7 +168,11 @@ fn new_group(name: &str) -> Value {
     group["consumeMessageOrderly"] = true.into();
     group["consumeTimeoutMinute"] = 20.into();
     group["groupSysFlag"] = 1.into();
-    group["groupRetryPolicy"] = json!({ "type": "EXPONENTIAL", "exponentialRetryPolicy": { "initial": 100, "multiplier": 3 }, "customizedRetryPolicy": { "next": [1, 2] } });
+    group["groupRetryPolicy"] = json!({
+        "type": "EXPONENTIAL",
+        "exponentialRetryPolicy": { "initial": 100, "multiplier": 3 },
+        "customizedRetryPolicy": { "next": [1, 2] },
+    });
     group["subscriptionDataSet"] =
         json!([{ "topic": "T", "expression": "*", "expressionType": "TAG", "version": 7 }]);
     group

@@ -48,7 +48,8 @@ pub(crate) fn about_app(code: i32) -> Command {
 
 fn entry(resource: &str, actions: &[&str], decision: &str, addresses: &[&str]) -> Command {
     about_app(AUTH_CREATE_ACL).with_body(format!(
-        r#"{{"policies":[{{"entries":[{{"resource":"{resource}","actions":{actions:?},"decision":"{decision}","sourceIps":{addresses:?}}}]}}]}}"#
+        "{{\"policies\":[{{\"entries\":[{{\"resource\":\"{resource}\",\"actions\":{actions:?},\
+         \"decision\":\"{decision}\",\"sourceIps\":{addresses:?}}}]}}]}}"
     ))
 }
 
@@ -92,7 +93,10 @@ async fn changes_of_users_and_policies_count_at_once_and_after_a_restart() {
     let broker = broker.restart().await;
     expect(&broker, "app", send(), 0).await;
     let app = r#"{"userStatus":"enable","userType":"Normal","username":"app"}"#;
-    let acl = r#"{"policies":[{"entries":[{"actions":["Pub"],"decision":"Allow","resource":"Topic:*","sourceIps":[]}],"policyType":"Custom"}],"subject":"User:app"}"#;
+    let acl = concat!(
+        r#"{"policies":[{"entries":[{"actions":["Pub"],"decision":"Allow","resource":"Topic:*","sourceIps":[]}],"#,
+        r#""policyType":"Custom"}],"subject":"User:app"}"#,
+    );
     let with = |code, name, value| Command::request(code).with_ext(name, value);
     for (question, body) in [
         (user(AUTH_GET_USER, "app", ""), app),

@@ -287,7 +287,10 @@ async fn a_slave_asks_a_master_of_an_earlier_release_for_its_users() {
         master.broker.identity.ha_address.clone(),
         server.local_addr().to_string(),
     ));
-    let users = r#"[{"username":"root","password":"root-secret","userType":"Super"},{"username":"old","password":"p"}]"#;
+    let users = concat!(
+        r#"[{"username":"root","password":"root-secret","userType":"Super"},"#,
+        r#"{"username":"old","password":"p"}]"#,
+    );
     fake.tables.lock().unwrap().insert(AUTH_LIST_USER, users);
     let slave = start(empty(), &[SLAVE[0], SLAVE[1], &name_server]).await;
     in_sync(&master, 1).await;

@@ -58,7 +58,10 @@ pub(super) async fn right(broker: &Harness) -> Vec<(Command, i32)> {
     };
     let mut lite = pull_request("G", "T", 0, ("TAG", "*"));
     lite.code = LITE_PULL_MESSAGE;
-    let expression = r#"{"clientId":"client","group":"G","subscriptionData":{"topic":"T","expressionType":"SQL92","subString":"a = 1"}}"#;
+    let expression = concat!(
+        r#"{"clientId":"client","group":"G","#,
+        r#""subscriptionData":{"topic":"T","expressionType":"SQL92","subString":"a = 1"}}"#,
+    );
     let account = [("accessKey", "an-account"), ("secretKey", "a-secret-of-it")];
     vec![
         (send_request_with(SEND_MESSAGE, "T", &[], "x"), 0),

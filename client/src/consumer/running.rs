@@ -229,7 +229,11 @@ impl Consumer {
             Ok(_) => {}
             Err(Error::TopicNotFound { .. }) if topic.starts_with(name::RETRY_PREFIX) => {}
             Err(Error::TopicNotFound { .. }) => {
-                tracing::warn!(%topic, group = self.membership.group, "the topic does not exist yet; it is consumed once it does");
+                tracing::warn!(
+                    %topic,
+                    group = self.membership.group,
+                    "the topic does not exist yet; it is consumed once it does"
+                );
             }
             Err(error) => return Err(error),
         }

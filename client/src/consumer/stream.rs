@@ -1,4 +1,5 @@
-//! [`MessageStream`]: the messages of a [`PullConsumer`](crate::PullConsumer) as a stream in which each must be acknowledged.
+//! [`MessageStream`]: the messages of a [`PullConsumer`](crate::PullConsumer) as a stream in which each must be
+//! acknowledged.
 
 use std::ops::Deref;
 use std::pin::Pin;

@@ -73,8 +73,9 @@ impl Outgoing {
                 return Err(refuse("a batch cannot contain delayed messages".to_owned()));
             }
             if message.has_priority() {
-                return Err(refuse("a batch has one queue, so its messages cannot have priorities: send them one by \
-                    one".to_owned()));
+                return Err(refuse(
+                    "a batch has one queue, so its messages cannot have priorities: send them one by one".to_owned(),
+                ));
             }
             message.topic.clone_from(&topic);
             message.check(producer.settings.max_message_size)?;

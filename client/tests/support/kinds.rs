@@ -152,5 +152,11 @@ pub async fn event(mut events: ConsumerEvents, wanted: impl Fn(&ConsumerEvent) -
 }
 
 pub async fn problem(events: ConsumerEvents, wanted: fn(&Error) -> bool) {
-    event(events, |event| matches!(event, ConsumerEvent::Problem(ConsumerProblem { error, .. }) if wanted(error))).await;
+    event(events, |event| {
+        matches!(
+            event,
+            ConsumerEvent::Problem(ConsumerProblem { error, .. }) if wanted(error)
+        )
+    })
+    .await;
 }

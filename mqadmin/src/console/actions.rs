@@ -52,7 +52,9 @@ impl Action {
                         @if field.name == "body" {
                             textarea name=(field.name) rows="4" required autofocus[is_first] { (value) }
                         } @else if field.name == "cluster" {
-                            select name=(field.name) required { @for cluster in &clusters { option selected[cluster == value] { (cluster) } } }
+                            select name=(field.name) required {
+                                @for cluster in &clusters { option selected[cluster == value] { (cluster) } }
+                            }
                         } @else {
                             input name=(field.name) value=(value) required[field.is_required] autofocus[is_first];
                         }
@@ -172,7 +174,11 @@ async fn preview_effect(action: &Action, site: &Site, fields: &Fields) -> Result
                 )));
             }
             Ok(html! {
-                p { "Topic " b { (topic) } " will be created with " (count(fields.number("queues").unwrap_or_default(), "queue")) " at each master of cluster " b { (fields.get("cluster")) } "." }
+                p {
+                    "Topic " b { (topic) } " will be created with "
+                    (count(fields.number("queues").unwrap_or_default(), "queue")) " at each master of cluster "
+                    b { (fields.get("cluster")) } "."
+                }
             })
         }
         Kind::Send => {
@@ -180,12 +186,20 @@ async fn preview_effect(action: &Action, site: &Site, fields: &Fields) -> Result
             admin.topic_route(topic).await?;
             let groups = admin.groups_of_topic(topic).await.unwrap_or_default();
             Ok(html! {
-                p { "A message of " (count(fields.verbatim("body").len() as i64, "byte")) " will be sent to topic " (topic_link(topic)) "." }
+                p {
+                    "A message of " (count(fields.verbatim("body").len() as i64, "byte")) " will be sent to topic "
+                    (topic_link(topic)) "."
+                }
                 @if !groups.is_empty() {
                     p { "These groups consume the topic, and will receive the message: "
-                        @for (at, group) in groups.iter().take(MAX_LISTED_GROUPS).enumerate() { @if at > 0 { ", " } (group_link(group)) }
+                        @for (at, group) in groups.iter().take(MAX_LISTED_GROUPS).enumerate() {
+                            @if at > 0 { ", " } (group_link(group))
+                        }
                         @if groups.len() > MAX_LISTED_GROUPS {
-                            " and " a href=(page_url("/topic", &[("name", topic)])) { (number((groups.len() - MAX_LISTED_GROUPS) as i64)) " more" }
+                            " and "
+                            a href=(page_url("/topic", &[("name", topic)])) {
+                                (number((groups.len() - MAX_LISTED_GROUPS) as i64)) " more"
+                            }
                         }
                         "." }
                 }
@@ -195,7 +209,10 @@ async fn preview_effect(action: &Action, site: &Site, fields: &Fields) -> Result
             // Skipping is a reset to the time -1, which means after the last message.
             let skipped = reset_effect(site, group, topic, -1).await?.skipped;
             Ok(html! {
-                p { "Group " (group_link(group)) " will continue after the last message of topic " (topic_link(topic)) "." }
+                p {
+                    "Group " (group_link(group)) " will continue after the last message of topic "
+                    (topic_link(topic)) "."
+                }
                 p { "The group will never receive the " b { (count(skipped, "message")) } " that it has not consumed." }
             })
         }
@@ -203,15 +220,24 @@ async fn preview_effect(action: &Action, site: &Site, fields: &Fields) -> Result
             let time = times::reset_target(fields.get("time")).map_err(Failure::Usage)?;
             let effect = reset_effect(site, group, topic, time).await?;
             Ok(html! {
-                p { "Group " (group_link(group)) " will continue in topic " (topic_link(topic)) " with the messages stored since " b { (fields.get("time")) } "." }
-                p { "The group will receive " b { (count(effect.redelivered, "message")) } " again, and skip " b { (count(effect.skipped, "message")) } "." }
+                p {
+                    "Group " (group_link(group)) " will continue in topic " (topic_link(topic))
+                    " with the messages stored since " b { (fields.get("time")) } "."
+                }
+                p {
+                    "The group will receive " b { (count(effect.redelivered, "message")) } " again, and skip "
+                    b { (count(effect.skipped, "message")) } "."
+                }
             })
         }
         Kind::Recall => {
             let handle = fields.get("handle").parse::<RecallHandle>();
             let handle = handle.map_err(|error| Failure::Usage(error.to_string()))?;
             Ok(html! {
-                p { "Message " b { (handle.id) } " is due at " (text::time(handle.due_ms)) ". It will never be delivered to topic " (topic_link(&handle.topic)) "." }
+                p {
+                    "Message " b { (handle.id) } " is due at " (text::time(handle.due_ms))
+                    ". It will never be delivered to topic " (topic_link(&handle.topic)) "."
+                }
             })
         }
         Kind::SendAgain => {
@@ -219,8 +245,10 @@ async fn preview_effect(action: &Action, site: &Site, fields: &Fields) -> Result
                 .ok_or_else(|| Failure::Usage(format!("{topic} is not a topic of dead letters")))?;
             let message = super::message::find(&site.cx, fields).await?;
             Ok(html! {
-                p { "Message " b { (message.id()) } " will be delivered to group " (group_link(group)) " once more. If \
-                    the group fails again, the message becomes a dead letter again." }
+                p {
+                    "Message " b { (message.id()) } " will be delivered to group " (group_link(group))
+                    " once more. If the group fails again, the message becomes a dead letter again."
+                }
             })
         }
     }

@@ -151,7 +151,10 @@ async fn letters_page(site: &Site, group: &str, fields: &Fields) -> Result<Page,
         "all that match"
     };
     let body = html! {
-        p { "Group " (group_link(group)) " has " b { (count(dead_letters.count(), "dead letter")) } ". The oldest come first." }
+        p {
+            "Group " (group_link(group)) " has " b { (count(dead_letters.count(), "dead letter")) }
+            ". The oldest come first."
+        }
         (form)
         @if page_rows.is_empty() { (empty("No dead letter found.")) } @else {
             div.actions {
@@ -168,7 +171,11 @@ async fn letters_page(site: &Site, group: &str, fields: &Fields) -> Result<Page,
             }
         }
         @if dead_letters.has_topic() {
-            p.dim { "Dead letters that you have sent again or discarded stay in " a href=(page_url("/messages", &[("topic", &name::dlq_topic(group))])) { "the dead-letter topic" } " until they expire." }
+            p.dim {
+                "Dead letters that you have sent again or discarded stay in "
+                a href=(page_url("/messages", &[("topic", &name::dlq_topic(group))])) { "the dead-letter topic" }
+                " until they expire."
+            }
         }
     };
     Ok(Page::new(PATH, format!("Dead letters of {group}"), body).notices(dead_letters.failures))
@@ -190,10 +197,13 @@ pub(super) async fn preview_effect(
     }
     Ok(html! {
         p {
-            b { (number(selected)) } " of the " (count(dead_letters.count(), "dead letter")) " of group " (group_link(group))
-            @if is_replay { " will be delivered to the group once more. A message that keeps failing becomes a dead \
-                             letter again." }
-            @else { " will be discarded. The group will not receive a discarded message." }
+            b { (number(selected)) } " of the " (count(dead_letters.count(), "dead letter")) " of group "
+            (group_link(group))
+            @if is_replay {
+                " will be delivered to the group once more. A message that keeps failing becomes a dead letter again."
+            } @else {
+                " will be discarded. The group will not receive a discarded message."
+            }
         }
     })
 }

@@ -99,20 +99,33 @@ fn render_findings(diagnosis: &Diagnosis, fields: &Fields) -> Markup {
     if !requested_kind.is_empty() {
         let (shown, page_links) = paginate(&all, fields, "/diagnosis", &["kind"]);
         return html! {
-            @if all.is_empty() { (empty("The last diagnosis has no finding of this kind.")) } @else { (render_kind_section(all.len(), shown)) }
+            @if all.is_empty() {
+                (empty("The last diagnosis has no finding of this kind."))
+            } @else {
+                (render_kind_section(all.len(), shown))
+            }
             (page_links)
             p { a href="/diagnosis" { "Show all findings" } }
         };
     }
     html! {
         @if all.is_empty() && diagnosis.failures.is_empty() {
-            (banner("good", "No problems were found.", html! { p { "The diagnosis checked " (count(diagnosis.broker_count as i64, diagnosis.state.noun())) ", and all groups and filters." } }))
+            (banner("good", "No problems were found.", html! {
+                p {
+                    "The diagnosis checked " (count(diagnosis.broker_count as i64, diagnosis.state.noun()))
+                    ", and all groups and filters."
+                }
+            }))
         }
         @for part in &diagnosis.hidden { p.dim { "Not examined with this account: " bdi { (part.subject) } "." } }
         @for kind in all.chunk_by(|a, b| order(a) == order(b)) {
             (render_kind_section(kind.len(), kind.get(..MAX_FINDINGS_PER_KIND).unwrap_or(kind)))
             @if let Some(finding) = kind.get(MAX_FINDINGS_PER_KIND) {
-                p { a href=(page_url("/diagnosis", &[("kind", finding.kind)])) { "Show all " (number(kind.len() as i64)) } }
+                p {
+                    a href=(page_url("/diagnosis", &[("kind", finding.kind)])) {
+                        "Show all " (number(kind.len() as i64))
+                    }
+                }
             }
         }
     }
@@ -134,7 +147,9 @@ pub(super) async fn page(site: &Rc<Site>, fields: &Fields) -> Result<Page, Failu
             let kind = ("kind", fields.get("kind"));
             page.redirect = Some((2, page_url("/diagnosis", &[kind, refresh])));
             html! {
-                (banner("", "The diagnosis is running.", html! { p { "Checking whether consumers make progress can take ten seconds." } }))
+                (banner("", "The diagnosis is running.", html! {
+                    p { "Checking whether consumers make progress can take ten seconds." }
+                }))
                 p { a href="/diagnosis" { "Show the result" } }
             }
         }
@@ -148,7 +163,10 @@ pub(super) async fn page(site: &Rc<Site>, fields: &Fields) -> Result<Page, Failu
             page.notices = diagnosis.failures.clone();
             html! {
                 (render_findings(diagnosis, fields))
-                div.actions { a.button href="/diagnosis?again=1" { "Diagnose again" } span.dim { "This diagnosis ran " (age(*ended_ms)) "." } }
+                div.actions {
+                    a.button href="/diagnosis?again=1" { "Diagnose again" }
+                    span.dim { "This diagnosis ran " (age(*ended_ms)) "." }
+                }
             }
         }
     };

@@ -86,7 +86,9 @@ fn deployed_section(all: &ClusterFilters, fields: &Fields) -> Markup {
     html! {
         h2 id=(PAGE_PARAMS[0]) { "Attached to groups" }
         @if attached.is_empty() {
-            p.empty { "No group has a deployed filter. " code { "mqadmin filter attach" } " attaches a filter to a group." }
+            p.empty {
+                "No group has a deployed filter. " code { "mqadmin filter attach" } " attaches a filter to a group."
+            }
         } @else { (attachments_table(attached)) }
         (attachment_page_links)
         h2 id=(PAGE_PARAMS[1]) { "Versions" }
@@ -192,7 +194,10 @@ pub(super) async fn list_page(site: &Site, fields: &Fields) -> Result<Page, Fail
     let body = html! {
         (deployed)
         h2 { "Running" }
-        p { "Deployed filters, and those that consumers upload, run in " (count(servers.len() as i64, "filter server")) "." }
+        p {
+            "Deployed filters, and those that consumers upload, run in "
+            (count(servers.len() as i64, "filter server")) "."
+        }
         @if running.is_empty() {
             p.empty { "No consumer has uploaded a filter, and no deployed one has run in the last minute." }
         } @else { (running_table(shown)) }

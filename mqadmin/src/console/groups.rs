@@ -84,7 +84,9 @@ fn members_table(connections: &FullConsumerConnection, fields: &Fields) -> Marku
         .text("Client", |member| &member.client_id)
         .text("Address", |member| &member.client_addr)
         .text("Version", |member| {
-            html! { (member.language.as_deref().unwrap_or_default()) " " (dialect::version(&connections.extras.of(member))) }
+            html! {
+                (member.language.as_deref().unwrap_or_default()) " " (dialect::version(&connections.extras.of(member)))
+            }
         });
     let subscriptions: Vec<_> = connections.subscription_table.values().collect();
     let (subscriptions, page_links) = paginate_list("subscriptions", &subscriptions, fields);
@@ -117,7 +119,13 @@ fn pop_queues_table(group: &str, all: &[ReceivedQueue], fields: &Fields) -> Mark
             let is_behind = row.waiting + row.in_flight > 0;
             one_queue::links(group, &row.queue, row.oldest_offset, is_behind)
         });
-    html! { @if !all.is_empty() { h2 #received { "Queues from which the group receives single messages" } (table) (page_links) } }
+    html! {
+        @if !all.is_empty() {
+            h2 #received { "Queues from which the group receives single messages" }
+            (table)
+            (page_links)
+        }
+    }
 }
 
 /// The queues that the group pulls, the largest lag first.
@@ -309,7 +317,13 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
         dl.figures {
             (lag_tiles(&lag.total, is_complete))
             (tile("Members", html! { (members.connection_set.len()) }, None))
-            (tile("Dead letters", html! { @if dead_letter_count > 0 { a href=(dead_letters::url_of(group)) { (dead_total) } } @else { (dead_total) } }, None))
+            (tile("Dead letters", html! {
+                @if dead_letter_count > 0 {
+                    a href=(dead_letters::url_of(group)) { (dead_total) }
+                } @else {
+                    (dead_total)
+                }
+            }, None))
         }
         (buttons(group, fields))
         (plot("Lag", &samples.times, &plot_lines))

@@ -57,7 +57,9 @@ fn message_card(located: &Located) -> Markup {
             } @else if location.stage == Stage::Queued {
                 p.dim { "No group is known to consume this topic." }
             }
-            @if !omitted_groups.is_empty() { p { a href={ (message_url) "#groups" } { (count(omitted_groups.len() as i64, "more group")) } } }
+            @if !omitted_groups.is_empty() {
+                p { a href={ (message_url) "#groups" } { (count(omitted_groups.len() as i64, "more group")) } }
+            }
         }
     }
 }

@@ -121,7 +121,9 @@ fn body_section(message: &Delivery, fields: &Fields) -> Markup {
             nav.choice aria-label="Form of the body" {
                 @for option in views {
                     @let [name, label, _] = view_names(*option);
-                    a href={ (link("/message", name)) "#body" } aria-current=[(*option == view).then_some("true")] { (label) }
+                    a href={ (link("/message", name)) "#body" } aria-current=[(*option == view).then_some("true")] {
+                        (label)
+                    }
                 }
             }
             a.button href=(link("/body", "")) { "Download" }
@@ -198,7 +200,9 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
         ("Id", html! { (message.id()) }),
         (
             "Trace",
-            html! { a href=(page_url("/trace", &[("topic", topic), ("id", &message.id())])) { "Who sent and consumed it" } },
+            html! {
+                a href=(page_url("/trace", &[("topic", topic), ("id", &message.id())])) { "Who sent and consumed it" }
+            },
         ),
         ("Broker's id", html! { (message.offset_id()) }),
         (
@@ -207,7 +211,10 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
         ),
         (
             "Queue",
-            html! { @if !message.queue().broker_name.is_empty() { (message.queue().broker_name) " / " } (record.queue_id()) ", offset " (number(message.queue_offset())) },
+            html! {
+                @if !message.queue().broker_name.is_empty() { (message.queue().broker_name) " / " }
+                (record.queue_id()) ", offset " (number(message.queue_offset()))
+            },
         ),
         ("Tag", html! { (message.tag().unwrap_or_default()) }),
         (
@@ -231,13 +238,19 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
         )
     });
     let content = html! {
-        @if let Some(resend_url) = &resend_url { div.actions { a.button href=(resend_url) { "Send to its group again" } } }
+        @if let Some(resend_url) = &resend_url {
+            div.actions { a.button href=(resend_url) { "Send to its group again" } }
+        }
         (body_section(&message, fields))
         h2 { "Details" }
         (definition_list(details))
         @if let Some((target, due_ms)) = timer {
-            p { "This is the record of a timed message for " (text::time(due_ms)) ". "
-                a href=(page_url("/timers", &[("topic", target), ("key", &message.id())])) { "See whether it still waits" } }
+            p {
+                "This is the record of a timed message for " (text::time(due_ms)) ". "
+                a href=(page_url("/timers", &[("topic", target), ("key", &message.id())])) {
+                    "See whether it still waits"
+                }
+            }
         } @else if dlq_group.is_none() && groups_error.is_none() {
             h2 #groups { "State in each group" }
             @if tracks.is_empty() { (empty("No group consumes the topic.")) } @else {

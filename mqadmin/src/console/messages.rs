@@ -155,14 +155,29 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
         None => format!("Messages of {topic}"),
     };
     let body = html! {
-        p { @match dlq_group { Some(group) => { "Group " (group_link(group)) } None => { "Topic " (topic_link(topic)) } } }
+        p {
+            @match dlq_group {
+                Some(group) => { "Group " (group_link(group)) }
+                None => { "Topic " (topic_link(topic)) }
+            }
+        }
         (form(fields, has_key_or_id))
         (found.progress)
         @if let Some(key) = fields.optional("key") {
-            p { a href=(page_url("/find", &[("key", key), ("topic", topic)])) { "Search timed messages, retries and dead letters too" } }
+            p {
+                a href=(page_url("/find", &[("key", key), ("topic", topic)])) {
+                    "Search timed messages, retries and dead letters too"
+                }
+            }
         }
-        @if !found.rows.is_empty() { (table_of(&found.rows)) } @else if found.continue_url.is_none() { (empty("No message found.")) }
-        @if let Some((text, older)) = &found.older_link { nav.pages aria-label="Parts of the list" { a rel="next" href=(older) { (text) } } }
+        @if !found.rows.is_empty() {
+            (table_of(&found.rows))
+        } @else if found.continue_url.is_none() {
+            (empty("No message found."))
+        }
+        @if let Some((text, older)) = &found.older_link {
+            nav.pages aria-label="Parts of the list" { a rel="next" href=(older) { (text) } }
+        }
     };
     let tab = if dlq_group.is_some() {
         "/dead-letters"

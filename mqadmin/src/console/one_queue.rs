@@ -81,17 +81,28 @@ pub(super) async fn preview_effect(
         html! {
             "The group will skip " b { bdi { (describe_message(change.skipped.as_ref(), from)) } }
             @if change.makes_dead_letter { ", which becomes a dead letter." } @else {
-                ". To keep that message, " a href=(action_url("/dead-letter-message", group, queue, ("offset", from))) { "move it to the dead letters" } " instead."
+                ". To keep that message, "
+                a href=(action_url("/dead-letter-message", group, queue, ("offset", from))) {
+                    "move it to the dead letters"
+                }
+                " instead."
             }
         }
     } else {
         let messages = count((to - from).abs(), "message");
         html! {
-            @if to < from { "The group will receive " b { (messages) } " again." } @else { "The group will skip " b { (messages) } "." }
+            @if to < from {
+                "The group will receive " b { (messages) } " again."
+            } @else {
+                "The group will skip " b { (messages) } "."
+            }
         }
     };
     Ok(html! {
-        p { "Group " (group_link(group)) " will continue at offset " (number(to)) " in queue " (queue.queue_id) " of topic " (topic_link(&queue.topic)) " at " (queue.broker_name) ". No other queue changes." }
+        p {
+            "Group " (group_link(group)) " will continue at offset " (number(to)) " in queue " (queue.queue_id)
+            " of topic " (topic_link(&queue.topic)) " at " (queue.broker_name) ". No other queue changes."
+        }
         p { (effect) }
     })
 }

@@ -146,7 +146,8 @@ impl Page {
                             }
                         }
                         form role="search" action="/find" {
-                            input type="search" name="key" aria-label="Find a message by key" placeholder="Find a message by key";
+                            input type="search" name="key" aria-label="Find a message by key"
+                                placeholder="Find a message by key";
                         }
                     }
                     main #content tabindex="-1" {
@@ -429,7 +430,9 @@ impl<T> Render for Table<'_, T> {
     fn render(&self) -> Markup {
         let table = html! {
             table {
-                thead { tr { @for column in &self.columns { th scope="col" class=[column.class] { (column.heading) } } } }
+                thead {
+                    tr { @for column in &self.columns { th scope="col" class=[column.class] { (column.heading) } } }
+                }
                 tbody {
                     @for at in 0..self.rows.len() {
                         tr {
@@ -515,7 +518,9 @@ pub(super) fn sorting(
     let links = html! {
         nav.choice aria-label="Order" {
             span.dim { "Sort by" }
-            @for (name, option) in Order::ALL { a href=(link(name)) aria-current=[(option == order).then_some("true")] { (name) } }
+            @for (name, option) in Order::ALL {
+                a href=(link(name)) aria-current=[(option == order).then_some("true")] { (name) }
+            }
         }
     };
     Ok((order, links))

@@ -145,7 +145,8 @@ async fn send(cx: &Context, fields: &Fields) -> Result<ActionResult, Failure> {
     let broker = &receipt.queue.broker_name;
     let (queue, offset) = (receipt.queue.queue_id, receipt.queue_offset);
     let sentences = html! {
-        a href=(message_url(topic, broker, queue, offset)) { "The message" } " was sent to topic " (topic_link(topic)) ". "
+        a href=(message_url(topic, broker, queue, offset)) { "The message" }
+        " was sent to topic " (topic_link(topic)) ". "
         "Broker " (broker) " stored it in queue " (queue) " at offset " (offset) "."
     };
     Ok(ActionResult::new(sentences).with_status(receipt.status))
@@ -183,8 +184,8 @@ async fn move_in_queue(cx: &Context, fields: &Fields, kind: Kind) -> Result<Acti
             "The message at offset " (number(change.from))
             @if change.makes_dead_letter { " was moved to the dead letters. " } @else { " was skipped. " }
         }
-        "Group " (group_link(position.group)) " now continues at offset " (number(change.to)) " in queue " (queue.queue_id)
-        " of topic " (topic_link(&queue.topic)) " on " (queue.broker_name) "."
+        "Group " (group_link(position.group)) " now continues at offset " (number(change.to))
+        " in queue " (queue.queue_id) " of topic " (topic_link(&queue.topic)) " on " (queue.broker_name) "."
     };
     Ok(ActionResult::new(sentences).with_group_online(position.has_members))
 }

@@ -124,7 +124,9 @@ fn drawing(times: &VecDeque<i64>, lines: &[Line<'_>], axis_top: f64, label: &str
                 rect x=(format!("{:.1}", gap.start)) width=(format!("{:.1}", gap.end - gap.start)) height=(HEIGHT) {}
             }
             @for y in [MARGIN, HEIGHT / 2.0, HEIGHT - MARGIN] { line x2=(WIDTH) y1=(y) y2=(y) {} }
-            @for (_, class, values) in lines { path class=(class) d=(svg_path_data(&segments(times, values), axis_top)) {} }
+            @for (_, class, values) in lines {
+                path class=(class) d=(svg_path_data(&segments(times, values), axis_top)) {}
+            }
         }
     }
 }

@@ -115,7 +115,11 @@ pub(super) async fn page(site: &Site, fields: &Fields) -> Result<Page, Failure> 
         p { (state.summary()) }
         @for set in sets {
             h2 { (set.name) @if !set.cluster.is_empty() { " of " (set.cluster) } }
-            @if set.nodes.is_empty() { (empty("None of its brokers is registered.")) } @else { (set_table(set, state.layout, &samples)) }
+            @if set.nodes.is_empty() {
+                (empty("None of its brokers is registered."))
+            } @else {
+                (set_table(set, state.layout, &samples))
+            }
             @if let Some(text) = durability_text(set) { p { (text) } }
         }
         (page_links)

@@ -80,7 +80,12 @@ pub(super) fn dry_run_result(requests: &[PlannedRequest]) -> Markup {
             html! { code { (dry_run::name(request.code)) } }
         })
         .text("Content", |request| {
-            html! { code { @for (name, value) in &request.fields { (name) "=" (dry_run::masked(name, value)) " " } (dry_run::masked_body(&request.body)) } }
+            html! {
+                code {
+                    @for (name, value) in &request.fields { (name) "=" (dry_run::masked(name, value)) " " }
+                    (dry_run::masked_body(&request.body))
+                }
+            }
         });
     let details = html! {
         p {

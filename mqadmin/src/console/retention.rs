@@ -182,7 +182,9 @@ pub(super) async fn preview_effect(cx: &Context, fields: &Fields) -> Result<Mark
         ul { @for line in loss.by_broker.iter().chain(&unreached) { li { (sentence(line)) } } }
     };
     Ok(html! {
-        p { "Topic " (topic_link(requested.topic)) " will keep its messages for " b { (requested.retention_text()) } "." }
+        p {
+            "Topic " (topic_link(requested.topic)) " will keep its messages for " b { (requested.retention_text()) } "."
+        }
         @if let Some(summary) = loss.summary() { (banner("bad", &format!("{summary}."), details)) }
         @for warning in cx.reach.take_warnings() { p { b { "Note: " } (sentence(&warning)) } }
     })
@@ -191,6 +193,8 @@ pub(super) async fn preview_effect(cx: &Context, fields: &Fields) -> Result<Mark
 pub(super) async fn change(cx: &Context, fields: &Fields) -> Result<ActionResult, Failure> {
     let requested = RetentionChange::from_form(fields)?;
     let failures = requested.apply(cx).await?;
-    let done = html! { "Topic " (topic_link(requested.topic)) " now keeps its messages for " (requested.retention_text()) "." };
+    let done = html! {
+        "Topic " (topic_link(requested.topic)) " now keeps its messages for " (requested.retention_text()) "."
+    };
     Ok(ActionResult::new(done).with_failures(failures))
 }

@@ -201,7 +201,8 @@ pub(super) async fn tail(site: &Site, fields: &Fields) -> Result<Page, Failure> 
     let body = html! {
         p {
             "Topic " (topic_link(topic)) (condition("broker", "broker")) (condition("queue", "queue"))
-            (condition("tag", "tag")) (condition("where", "sql")) (condition("where", "where")) (condition("body with", "text"))
+            (condition("tag", "tag")) (condition("where", "sql")) (condition("where", "where"))
+            (condition("body with", "text"))
         }
         div.actions {
             a.button href=(url_with_filters("/messages", fields, &[])) { "Pause" }
@@ -209,7 +210,9 @@ pub(super) async fn tail(site: &Site, fields: &Fields) -> Result<Page, Failure> 
         }
         @if let Some((lines, stop)) = &found {
             @if lines.is_empty() { (empty("No message yet.")) } @else { (table_of(lines)) }
-            @if *stop == Some(Stop::Limit) { p.dim { "Only the newest messages are searched, at most " (number(TAIL_LIMIT)) "." } }
+            @if *stop == Some(Stop::Limit) {
+                p.dim { "Only the newest messages are searched, at most " (number(TAIL_LIMIT)) "." }
+            }
         }
     };
     let mut page = Page::new("/topics", format!("Live tail of {topic}"), body).notices(notices);

@@ -47,7 +47,10 @@ pub(super) fn search_form(
                 @if let Ok(value) = query.required(name) { input type="hidden" name=(name) value=(value); }
             }
             @for field in inputs {
-                label { (field.label) input name=(field.name) value=(query.verbatim(field.name)) placeholder=(field.example); }
+                label {
+                    (field.label)
+                    input name=(field.name) value=(query.verbatim(field.name)) placeholder=(field.example);
+                }
             }
             div.actions { button.main { "Search" } (extra_controls) }
         }

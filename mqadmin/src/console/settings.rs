@@ -185,10 +185,13 @@ impl Change {
                         (field.label)
                         @if self.is_edit() { span.dim { " (now " (current_values(&masters, field)) ")" } }
                         @match AllowedValues::of(field) {
-                            AllowedValues::Numbers(range) => input type="number" name=(field.name) value=[fields.number(field.name)] min=(range.start()) max=(range.end());
+                            AllowedValues::Numbers(range) => input type="number" name=(field.name)
+                                value=[fields.number(field.name)] min=(range.start()) max=(range.end());
                             AllowedValues::Choice(all) => select name=(field.name) {
                                 @if self.is_edit() { option value="" { "unchanged" } }
-                                @for (value, label) in all { option value=(value) selected[*value == given] { (label) } }
+                                @for (value, label) in all {
+                                    option value=(value) selected[*value == given] { (label) }
+                                }
                             }
                         }
                         @if !field.hint.is_empty() { small { (field.hint) } }
@@ -243,7 +246,10 @@ impl Change {
                 }
             },
             Self::EditGroup => html! {
-                p { "Group " (group_link(name)) " will be changed at each master of cluster " b { (cluster) } ". Its other settings stay." }
+                p {
+                    "Group " (group_link(name)) " will be changed at each master of cluster " b { (cluster) }
+                    ". Its other settings stay."
+                }
                 (changes)
             },
             Self::DeleteTopic => {
@@ -255,7 +261,10 @@ impl Change {
                     .await
                     .unwrap_or_default();
                 html! {
-                    p { "Topic " (topic_link(name)) " will be deleted at " (brokers) ", with its " b { (count(messages, "message")) } ". This cannot be undone." }
+                    p {
+                        "Topic " (topic_link(name)) " will be deleted at " (brokers) ", with its "
+                        b { (count(messages, "message")) } ". This cannot be undone."
+                    }
                     @if !groups.is_empty() { p { "It is consumed by " (count(groups.len() as i64, "group")) "." } }
                 }
             }
@@ -265,11 +274,22 @@ impl Change {
                 let dead_letter_count =
                     count_messages(site, &name::dlq_topic(name), &masters).await?;
                 html! {
-                    p { "Group " (group_link(name)) " will be deleted at " (brokers) ", with its retries and the "
-                        b { (count(dead_letter_count, "message")) } " in its dead-letter topic. This cannot be undone." }
-                    p { @if fields.get(DELETE_OFFSETS.name) == "true" { "Its offsets will be deleted too." } @else { "Its offsets stay." } }
+                    p {
+                        "Group " (group_link(name)) " will be deleted at " (brokers) ", with its retries and the "
+                        b { (count(dead_letter_count, "message")) } " in its dead-letter topic. This cannot be undone."
+                    }
+                    p {
+                        @if fields.get(DELETE_OFFSETS.name) == "true" {
+                            "Its offsets will be deleted too."
+                        } @else {
+                            "Its offsets stay."
+                        }
+                    }
                     @if members > 0 {
-                        p.problem { "It has " (count(members as i64, "member")) ". Stop its consumers first, or they may create it again." }
+                        p.problem {
+                            "It has " (count(members as i64, "member"))
+                            ". Stop its consumers first, or they may create it again."
+                        }
                     }
                 }
             }

@@ -37,18 +37,26 @@ pub(super) async fn list(site: &Site, query: &Fields) -> Result<Page, Failure> {
             let link = page_url("/message", &[("topic", topic), ("id", &message.offset_id)]);
             html! { a href=(link) { (text::time(message.due_timestamp)) } }
         })
-        .text("Queue", |message| format!("{} / {}", message.broker_name, message.queue_id))
+        .text("Queue", |message| {
+            format!("{} / {}", message.broker_name, message.queue_id)
+        })
         .text("Tag", |message| &message.tags)
         .text("Keys", |message| &message.keys)
         .number("Bytes", |message| message.body_length)
         .nowrap("Actions", |message| {
-            html! { @if let Some(handle) = &message.recall_handle { (button("Recall", &page_url("/recall", &[("handle", handle)]))) } }
+            html! {
+                @if let Some(handle) = &message.recall_handle {
+                    (button("Recall", &page_url("/recall", &[("handle", handle)])))
+                }
+            }
         });
     let body = html! {
         p { "Topic " (topic_link(topic)) }
         (form)
         @if messages.is_empty() { (empty("No timed message found.")) } @else { (table) }
-        @if messages.len() > MAX_LISTED { p.dim { "These are the next " (MAX_LISTED) ". " code { "mqadmin timer list" } " shows more." } }
+        @if messages.len() > MAX_LISTED {
+            p.dim { "These are the next " (MAX_LISTED) ". " code { "mqadmin timer list" } " shows more." }
+        }
     };
     Ok(Page::new("/topics", format!("Timed messages of {topic}"), body).notices(broker_errors))
 }

@@ -34,8 +34,9 @@ impl Tokens {
         if self.take(token) {
             return Ok(());
         }
-        Err(Failure::Usage("this form was sent before, or has expired. Nothing was done now. Go back and reload its \
-            page".to_owned()))
+        Err(Failure::Usage(
+            "this form was sent before, or has expired. Nothing was done now. Go back and reload its page".to_owned(),
+        ))
     }
 
     fn take(&self, token: &str) -> bool {

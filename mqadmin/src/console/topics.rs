@@ -63,7 +63,11 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
     let body = html! {
         @for disk in &forecasts { p { b { (disk.set) ": " } (disk.forecast.summary_text()) } }
         (name_search("/topics", fields, "Topic name", system_topics_checkbox))
-        div.actions { span { (count(summaries.len() as i64, "topic")) } (sort_links) a.button href="/create-topic" { "Create a topic" } }
+        div.actions {
+            span { (count(summaries.len() as i64, "topic")) }
+            (sort_links)
+            a.button href="/create-topic" { "Create a topic" }
+        }
         @if page_rows.is_empty() { (empty("No topic found.")) } @else { (table) }
         (pager)
         p.note { (SIZE_NOTE) }
@@ -149,10 +153,17 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
         h2 #newest { "Newest messages" }
         (newest)
         h2 #groups { "Consumer groups" }
-        @if !groups.is_empty() { (lags) } @else if groups_without_lag.is_empty() { (empty("No group is known to consume this topic.")) }
+        @if !groups.is_empty() {
+            (lags)
+        } @else if groups_without_lag.is_empty() {
+            (empty("No group is known to consume this topic."))
+        }
         (groups_pager)
         @if !groups_without_lag.is_empty() {
-            p { (count(groups_without_lag.len() as i64, "group")) " without a known lag:" @for group in groups_without_lag.iter().take(ROWS_PER_PAGE) { " " (group_link(group)) } }
+            p {
+                (count(groups_without_lag.len() as i64, "group")) " without a known lag:"
+                @for group in groups_without_lag.iter().take(ROWS_PER_PAGE) { " " (group_link(group)) }
+            }
         }
         (retention)
         h2 #queues { "Queues" }

@@ -75,9 +75,10 @@ pub(super) async fn page(site: &Site, query: &Fields) -> Result<Page, Failure> {
         p { "Message " a href=(page_url("/message", &[("topic", topic), ("id", id)])) { (id) } }
         (search_form("/trace", query, &["topic", "id"], &[input("traces", "Trace topic", TRACE_TOPIC)], html! {}))
         @if rows.is_empty() {
-            p.empty { "No trace found. Producers and consumers write traces only if tracing is enabled, and a broker \
-                       needs "
-                code { "traceTopicEnable=true" } "." }
+            p.empty {
+                "No trace found. Producers and consumers write traces only if tracing is enabled, and a broker needs "
+                code { "traceTopicEnable=true" } "."
+            }
         } @else { (table) }
         (page_links)
     };

@@ -115,7 +115,9 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
         p { (count(user_count as i64, "user")) }
         @if shown.is_empty() { (empty("No user found.")) } @else { (table) }
         (pages)
-        p.dim { "Change users with " code { "mqadmin user create" } ", " code { "grant" } " and " code { "revoke" } "." }
+        p.dim {
+            "Change users with " code { "mqadmin user create" } ", " code { "grant" } " and " code { "revoke" } "."
+        }
     };
     Ok(Page::new("/users", "Users", body).notices(broker_errors))
 }

@@ -70,7 +70,10 @@ pub(crate) struct GroupUpdate<'u> {
 pub(crate) fn parse_retry_policy(text: &str) -> Result<RetryPolicy, Failure> {
     let usage_error = |why: &dyn std::fmt::Display| {
         Failure::Usage(format!(
-            r#"--groupRetryPolicy: {why}. Examples: {{"type":"CUSTOMIZED","customizedRetryPolicy":{{"next":[1000,5000]}}}} and {{"type":"EXPONENTIAL","exponentialRetryPolicy":{{"initial":5000,"max":60000,"multiplier":2}}}}"#
+            "--groupRetryPolicy: {why}. Examples: \
+             {{\"type\":\"CUSTOMIZED\",\"customizedRetryPolicy\":{{\"next\":[1000,5000]}}}} and \
+             {{\"type\":\"EXPONENTIAL\",\
+             \"exponentialRetryPolicy\":{{\"initial\":5000,\"max\":60000,\"multiplier\":2}}}}"
         ))
     };
     let given: Value = serde_json::from_str(text).map_err(|error| usage_error(&error))?;

@@ -49,10 +49,16 @@ pub(crate) enum Risk {
     NoUnlimitedRetention { hours: i64 },
     #[error("{set} is down or does not tell, and may keep messages for longer now")]
     UnknownRetention { set: String },
-    #[error("this changes the writable queues of an ordered topic, so a new message can pass an earlier one with the \
-             same key. To keep the order, {}",
-        if *has_catalog { "use `mqadmin topic resize`" } else { "pause its producers until its groups have no lag. \
-            With a catalog, `topic resize` and `broker drain` do that" })]
+    #[error(
+        "this changes the writable queues of an ordered topic, so a new message can pass an earlier one with the same \
+         key. To keep the order, {}",
+        if *has_catalog {
+            "use `mqadmin topic resize`"
+        } else {
+            "pause its producers until its groups have no lag. With a catalog, `topic resize` and `broker drain` do \
+             that"
+        }
+    )]
     MovedKeys { has_catalog: bool },
     #[error(
         "this removes its order configuration, so producers move keys to other queues whenever a set has no master. To \

@@ -25,8 +25,9 @@ const PULL_BATCH_SIZE: i32 = 32;
 
 /// Which dead letters are meant. All conditions must hold.
 #[derive(Args)]
-#[command(mut_arg("begin", |arg| arg.help("Only those that became dead letters at this time or later, as yesterday, \
-    \"2026-12-23 13:00\" or -2h")))]
+#[command(mut_arg("begin", |arg| {
+    arg.help("Only those that became dead letters at this time or later, as yesterday, \"2026-12-23 13:00\" or -2h")
+}))]
 #[command(mut_arg("end", |arg| arg.help("Only those before this time")))]
 pub(crate) struct Selection {
     #[command(flatten)]

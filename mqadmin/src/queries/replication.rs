@@ -27,13 +27,19 @@ pub(crate) async fn leader(cx: &Context, controllers: Option<&str>) -> Result<St
         match cx.admin.leading_name_server(server).await {
             // The leader's address is valid inside the cluster's network. From this machine, it may reach a different
             // cluster. Reject it if the user has not given it and the server there knows entirely different brokers.
-            Ok(Some(leader)) if !servers.contains(&leader) && have_disjoint_brokers(cx, server, &leader).await => reasons.push(format!(
-                "{server} names the leader {leader}, but from here that address leads to another cluster: give -n the \
-                 address of the gateway (port 8081)"
-            )),
+            Ok(Some(leader))
+                if !servers.contains(&leader)
+                    && have_disjoint_brokers(cx, server, &leader).await =>
+            {
+                reasons.push(format!(
+                    "{server} names the leader {leader}, but from here that address leads to another cluster: give -n \
+                     the address of the gateway (port 8081)"
+                ));
+            }
             Ok(Some(leader)) => return Ok(leader),
-            Ok(None) => reasons.push(format!("{server} knows no leader: more than half of the nodes or name servers \
-                must run")),
+            Ok(None) => reasons.push(format!(
+                "{server} knows no leader: more than half of the nodes or name servers must run"
+            )),
             Err(error) if is_unsupported_request(&error) => reasons.push(NO_ELECTIONS.to_owned()),
             Err(error) => reasons.push(Failure::describe_error_at(server, &error)),
         }

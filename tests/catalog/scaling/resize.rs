@@ -75,7 +75,10 @@ fn old_queues_stay_readable_until_nothing_is_left_in_them() {
     cluster.ok("topic create Locked");
     assert!(!pauses("Logs") && !pauses("Locked"));
     cluster.ok("updateSubGroup -c DefaultCluster -g billing -o true");
-    let lock = r#"{"consumerGroup":"other","clientId":"one","mqSet":[{"topic":"Locked","brokerName":"broker-b","queueId":0}]}"#;
+    let lock = concat!(
+        r#"{"consumerGroup":"other","clientId":"one","#,
+        r#""mqSet":[{"topic":"Locked","brokerName":"broker-b","queueId":0}]}"#,
+    );
     cluster.call(
         "b",
         request_with(request::LOCK_BATCH_MQ, &[]).with_body(lock),

@@ -156,7 +156,12 @@ proptest! {
 
     #[test]
     fn an_origin_is_read_as_it_was_written(level in 1..1 << 16, offset in 0_i64..1 << 44) {
-        for origin in [Origin::Journal, Origin::Delayed { level, offset }, Origin::EndsTransaction(offset), Origin::ContinuesTransaction(offset)] {
+        for origin in [
+            Origin::Journal,
+            Origin::Delayed { level, offset },
+            Origin::EndsTransaction(offset),
+            Origin::ContinuesTransaction(offset),
+        ] {
             prop_assert_eq!(Origin::decode(origin.encode()), Some(origin));
         }
         prop_assert_eq!(Origin::decode(offset), None);

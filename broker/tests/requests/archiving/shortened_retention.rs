@@ -78,7 +78,10 @@ async fn the_keys_of_a_new_master_or_a_new_start_do_not_shorten_the_time_of_dead
 async fn an_old_file_of_topics_does_not_shorten_a_time() {
     let site = Site::new();
     let broker = site.broker_with_archive(&[]).await;
-    let topics = r#"{"topicConfigTable":{"T":{"readQueueNums":1,"writeQueueNums":1,"perm":6,"attributes":{"reserve.time":"1"}}}}"#;
+    let topics = concat!(
+        r#"{"topicConfigTable":{"T":{"readQueueNums":1,"writeQueueNums":1,"perm":6,"#,
+        r#""attributes":{"reserve.time":"1"}}}}"#,
+    );
     site.pass_hours(2);
     let broker = broker
         .restart_after(|config| std::fs::write(config.join("topics.json"), topics).unwrap())

@@ -50,7 +50,11 @@ impl<'a> SendBack<'a> {
             }
             return Ok(());
         };
-        tracing::debug!(id = delivery.id(), %error, "the broker did not take the message back; it is sent as a new message");
+        tracing::debug!(
+            id = delivery.id(),
+            %error,
+            "the broker did not take the message back; it is sent as a new message"
+        );
         if level < 0 || delivery.attempts() >= self.max_retries {
             return self.send_dead_letter(delivery).await;
         }

@@ -15,7 +15,8 @@ const REGENERATE: &str = "MQADMIN_REFERENCE=write cargo test --workspace --lib h
 
 const INTRODUCTION: &str = "# Commands
 
-Everyday tasks have the form `mqadmin NOUN VERB NAME`. The [flat commands](#flat-commands) after them include those of RocketMQ's
+Everyday tasks have the form `mqadmin NOUN VERB NAME`. The [flat commands](#flat-commands) after them include \
+those of RocketMQ's
 tool, with the same options. `mqadmin help COMMAND` prints the same facts in a terminal.
 ";
 
@@ -133,9 +134,12 @@ fn page() -> String {
             documented_as_verbs.push(spec.name);
         }
     }
-    page.push_str("\n## Flat commands\n\nA name that links to a verb is another name for it, whose options `mqadmin \
-                   help NAME` lists.\n\n| family | commands |\n\
-                   |---|---|\n");
+    page.push_str(
+        "\n## Flat commands\n\n\
+         A name that links to a verb is another name for it, whose options `mqadmin help NAME` lists.\n\n\
+         | family | commands |\n\
+         |---|---|\n",
+    );
     // A flat command that is merely another name of a verb links to that verb, and gets no section of its own.
     let aliased_verb = |spec: &CommandSpec| {
         verb_for(spec.name).filter(|_| documented_as_verbs.contains(&spec.name))

@@ -56,8 +56,13 @@ async fn diagnose(cx: &Context, args: &ClusterDiagnoseArgs) -> Outcome {
             });
             if let Some(Blocker { queue, offset, id, keys }) = &finding.blocker {
                 json["message"] = json!({
-                    "group": finding.group, "topic": queue.topic, "broker": queue.broker_name, "queueId": queue.queue_id,
-                    "offset": offset, "id": id, "keys": keys,
+                    "group": finding.group,
+                    "topic": queue.topic,
+                    "broker": queue.broker_name,
+                    "queueId": queue.queue_id,
+                    "offset": offset,
+                    "id": id,
+                    "keys": keys,
                 });
             }
             json
@@ -68,7 +73,11 @@ async fn diagnose(cx: &Context, args: &ClusterDiagnoseArgs) -> Outcome {
     } else {
         Report::default()
     };
-    let report = report.with_json(json!({ "brokers": broker_count, "findings": json, "notExamined": Vec::from_iter(hidden.iter().map(|one| &one.subject)) }));
+    let report = report.with_json(json!({
+        "brokers": broker_count,
+        "findings": json,
+        "notExamined": Vec::from_iter(hidden.iter().map(|one| &one.subject)),
+    }));
     let mut report = node_table::with_json_fields(report, &state);
     let limit = if args.all {
         usize::MAX

@@ -176,7 +176,11 @@ async fn list_accounts(cx: &Context, args: &MastersArgs) -> Outcome {
         let white_list = rules.global_white_addrs.unwrap_or_default();
         let accounts = rules.plain_access_configs.into_iter().flatten();
         let broker_rows: Vec<_> = accounts.map(|account| (addr.to_owned(), account)).collect();
-        json.push(json!({ "addr": addr, "globalWhiteAddrs": white_list, "accounts": json_rows(&broker_rows, ACCOUNT_COLUMNS) }));
+        json.push(json!({
+            "addr": addr,
+            "globalWhiteAddrs": white_list,
+            "accounts": json_rows(&broker_rows, ACCOUNT_COLUMNS),
+        }));
         rows.extend(broker_rows);
     }
     let report = Report::default().columns(&rows, ACCOUNT_COLUMNS);

@@ -286,7 +286,10 @@ mod tests {
 
     #[test]
     fn a_line_becomes_a_record_that_a_filter_can_read() {
-        let line = r#"{"body":"hé","tags":"TagA","keys":["k1","k2"],"properties":{"price":7,"UNIQ_KEY":"X"},"queueOffset":3}"#;
+        let line = concat!(
+            r#"{"body":"hé","tags":"TagA","keys":["k1","k2"],"#,
+            r#""properties":{"price":7,"UNIQ_KEY":"X"},"queueOffset":3}"#,
+        );
         let read = MessageSpec::parse_json(line.as_bytes()).unwrap();
         let record = read.to_record("Orders").unwrap();
         assert_eq!(

@@ -392,8 +392,11 @@ async fn adopt(cx: &Context, args: &MasterArgs) -> Outcome {
         )
     });
     let abandoned = (adopted.abandoned > 0).then(|| {
-        format!("left out {} of the former owner: to get them, stop the broker before producers send, and run \
-                 `mqbroker --restore-archive`", text::count(adopted.abandoned, "later segment"))
+        format!(
+            "left out {} of the former owner: to get them, stop the broker before producers send, and run `mqbroker \
+             --restore-archive`",
+            text::count(adopted.abandoned, "later segment")
+        )
     });
     Ok(Report::new(json)
         .line(line)
@@ -435,7 +438,12 @@ async fn recover(cx: &Context, args: &ArchiveRecoverArgs) -> Outcome {
                 report.with_warnings([rest])
             };
         }
-        json.push(json!({ "addr": addr, "messages": recovery.messages, "hours": recovery.hours, "hoursForAll": recovery.hours_for_all }));
+        json.push(json!({
+            "addr": addr,
+            "messages": recovery.messages,
+            "hours": recovery.hours,
+            "hoursForAll": recovery.hours_for_all,
+        }));
     }
     Ok(report.with_json(json.into()).with_failures(failures))
 }
@@ -467,7 +475,13 @@ fn orphans_report(addr: &str, verb: &str, orphans: &ArchiveOrphans) -> Report {
         .kept
         .iter()
         .map(|kept| json!({ "object": kept.object, "reason": kept.reason }));
-    let json = json!({ "addr": addr, "count": orphans.count, "bytes": orphans.bytes, "objects": Vec::from_iter(objects), "kept": Vec::from_iter(kept) });
+    let json = json!({
+        "addr": addr,
+        "count": orphans.count,
+        "bytes": orphans.bytes,
+        "objects": Vec::from_iter(objects),
+        "kept": Vec::from_iter(kept),
+    });
     let lines = orphans
         .objects
         .iter()

@@ -40,7 +40,13 @@ impl SendSpeed {
         let [rate, bytes] =
             [self.count, self.bytes].map(|total| (total as f64 / elapsed.as_secs_f64()) as u64);
         let [p50, p99, max] = [50, 99, 100].map(|percent| self.percentile_ms(percent));
-        let json = json!({ "messagesPerSecond": rate, "bytesPerSecond": bytes, "p50Ms": p50, "p99Ms": p99, "maxMs": max });
+        let json = json!({
+            "messagesPerSecond": rate,
+            "bytesPerSecond": bytes,
+            "p50Ms": p50,
+            "p99Ms": p99,
+            "maxMs": max,
+        });
         report.with_field("speed", json).line(format!(
             "{rate} messages/s, {}/s; latency p50 {p50:.2} ms, p99 {p99:.2} ms, max {max:.2} ms",
             text::size(bytes)

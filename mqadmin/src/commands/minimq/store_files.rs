@@ -166,8 +166,13 @@ fn verify(store: &Store) -> Outcome {
     let is_intact = report.is_sound() && other_findings.is_empty();
     let needs_recovery = !is_intact && damage_total == 0;
     let json = json!({
-        "sound": is_intact, "needsOnlyRecovery": needs_recovery, "clean": report.clean, "from": report.log_min.get(), "end": end,
-        "records": report.log.records, "damaged": report.log.damaged.len(),
+        "sound": is_intact,
+        "needsOnlyRecovery": needs_recovery,
+        "clean": report.clean,
+        "from": report.log_min.get(),
+        "end": end,
+        "records": report.log.records,
+        "damaged": report.log.damaged.len(),
         "cutAt": report.log.cut.as_ref().map(|cut| cut.at.get()),
         "queues": {
             "count": report.queues.queues, "matched": report.queues.matched,
@@ -175,7 +180,8 @@ fn verify(store: &Store) -> Outcome {
         },
         "index": { "files": report.index.files, "matched": report.index.matched, "behind": report.index.behind },
         "journal": { "records": journal.records(), "gaps": journal_findings.len() },
-        "findings": findings, "findingsTotal": report.findings.total + other_findings.len() as u64,
+        "findings": findings,
+        "findingsTotal": report.findings.total + other_findings.len() as u64,
     });
     let mut out = with_summary(Report::new(json), &report);
     if is_intact {

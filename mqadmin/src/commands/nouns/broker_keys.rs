@@ -103,8 +103,9 @@ pub(super) async fn alter_cluster(
         )));
     }
     let report = alter_locally(cx, target, settings).await?;
-    Ok(report.line(format!("Only these brokers have the change. New members and restored stores do not get it, because \
-        {why_not_catalog}.")))
+    Ok(report.line(format!(
+        "Only these brokers have the change. New members and restored stores do not get it, because {why_not_catalog}."
+    )))
 }
 
 /// The address of a running broker whose release does not apply broker keys from the catalog.

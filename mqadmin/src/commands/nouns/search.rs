@@ -152,7 +152,12 @@ fn location_json(
     }: &Located,
 ) -> Value {
     let groups = location.groups.iter().map(|state| {
-        json!({ "group": state.group, "state": state.state.as_str(), "online": state.is_online, "blockingFilter": state.blocking_filter })
+        json!({
+            "group": state.group,
+            "state": state.state.as_str(),
+            "online": state.is_online,
+            "blockingFilter": state.blocking_filter,
+        })
     });
     json!({
         "topic": location.topic, "stage": location.stage.as_str(), "due": location.due_ms, "group": location.owner,
@@ -241,7 +246,13 @@ async fn search_queues(cx: &Context, args: &SearchArgs, topic: &str, key: &str) 
         messages.push(value);
     }
     // The JSON has the same fields as that of a scan, although an index lookup cannot be resumed.
-    let json = json!({ "messages": messages, "searched": searched, "left": 0, "stopped": has_more.then_some("max"), "resume": null });
+    let json = json!({
+        "messages": messages,
+        "searched": searched,
+        "left": 0,
+        "stopped": has_more.then_some("max"),
+        "resume": null,
+    });
     Ok(Report::new(json)
         .lines(lines)
         .line(format!("{} found", found.len()))

@@ -35,7 +35,9 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
 ];
 
 #[derive(Args)]
-#[command(mut_arg("cluster", |arg| arg.long("cluster").help("All brokers of this cluster; without -b and -c: all clusters")))]
+#[command(mut_arg("cluster", |arg| {
+    arg.long("cluster").help("All brokers of this cluster; without -b and -c: all clusters")
+}))]
 struct CleanArgs {
     #[command(flatten)]
     target: Target,

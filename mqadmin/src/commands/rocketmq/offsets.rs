@@ -46,7 +46,9 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
 
 #[derive(Args)]
 #[command(mut_arg("broker", |arg| arg.help("Only this broker, name or host:port").long("broker")))]
-#[command(mut_arg("cluster", |arg| arg.short(None).long("cluster").help("Only this cluster's brokers; -c NAME means the same")))]
+#[command(mut_arg("cluster", |arg| {
+    arg.short(None).long("cluster").help("Only this cluster's brokers; -c NAME means the same")
+}))]
 struct ResetOffsetByTimeArgs {
     /// The consumer group
     #[arg(short, long)]

@@ -161,8 +161,12 @@ async fn measure_broker(cx: &Context, args: &SendMsgStatusArgs) -> Outcome {
         match sent {
             Ok(receipt) => {
                 json.push(json!({
-                    "rtMs": rt, "status": status_name(receipt.status), "id": receipt.id,
-                    "offsetId": receipt.offset_id, "queueId": receipt.queue.queue_id, "queueOffset": receipt.queue_offset,
+                    "rtMs": rt,
+                    "status": status_name(receipt.status),
+                    "id": receipt.id,
+                    "offsetId": receipt.offset_id,
+                    "queueId": receipt.queue.queue_id,
+                    "queueOffset": receipt.queue_offset,
                 }));
                 report = report.line(format!(
                     "rt={rt:.0}ms, SendResult={}",

@@ -129,7 +129,12 @@ pub(crate) async fn progress(cx: &Context, args: &ConsumerProgressArgs) -> Outco
     let columns = queue_columns(shows_clients);
     let total: i64 = queues.iter().map(|row| row.lag).sum();
     let tps = stats.consume_tps;
-    let mut json = json!({ "group": group, "queues": json_rows(&queues, &columns), "diffTotal": total, "consumeTps": tps });
+    let mut json = json!({
+        "group": group,
+        "queues": json_rows(&queues, &columns),
+        "diffTotal": total,
+        "consumeTps": tps,
+    });
     let mut report = Report::default().columns(&queues, &columns);
     if !pop_queues.is_empty() {
         json["received"] = json_rows(&pop_queues, consume_mode::COLUMNS);

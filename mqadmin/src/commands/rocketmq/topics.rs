@@ -559,11 +559,13 @@ async fn update_order_config(cx: &Context, args: &UpdateOrderConfArgs) -> Outcom
             let stored = cx.admin.order_config(topic).await?;
             Ok(match stored.filter(|stored| !cx.dry_run && stored != conf) {
                 None => Report::done(format!("update orderConf success. topic=[{topic}], orderConf=[{conf}]")),
-                Some(stored) => Report::done(format!("another orderConf is stored. topic=[{topic}], orderConf=[{stored}]"))
-                    .with_failures([format!(
-                        "{stored} was stored, because draining and retired sets take no messages, and the same parts \
-                         in another order would move keys"
-                    )]),
+                Some(stored) => Report::done(format!(
+                    "another orderConf is stored. topic=[{topic}], orderConf=[{stored}]"
+                ))
+                .with_failures([format!(
+                    "{stored} was stored, because draining and retired sets take no messages, and the same parts in \
+                     another order would move keys"
+                )]),
             })
         }
         Method::Delete => {

@@ -54,14 +54,25 @@ async fn query(cx: &Context, args: &QueryMsgTraceByIdArgs) -> Outcome {
     .await?;
     let sends = trace.sends.iter().map(|send| {
         json!({
-            "group": send.group, "topic": send.topic, "tags": send.tags, "keys": send.keys, "clientHost": send.client_host,
-            "storeHost": send.store_host, "time": send.time, "costMs": send.cost_ms, "success": send.success,
+            "group": send.group,
+            "topic": send.topic,
+            "tags": send.tags,
+            "keys": send.keys,
+            "clientHost": send.client_host,
+            "storeHost": send.store_host,
+            "time": send.time,
+            "costMs": send.cost_ms,
+            "success": send.success,
         })
     });
     let consumptions = trace.consumptions.iter().map(|consumption| {
         json!({
-            "group": consumption.group, "clientHost": consumption.client_host, "time": consumption.time,
-            "costMs": (consumption.cost_ms >= 0).then_some(consumption.cost_ms), "success": consumption.success, "retries": consumption.retries,
+            "group": consumption.group,
+            "clientHost": consumption.client_host,
+            "time": consumption.time,
+            "costMs": (consumption.cost_ms >= 0).then_some(consumption.cost_ms),
+            "success": consumption.success,
+            "retries": consumption.retries,
         })
     });
     let json = json!({

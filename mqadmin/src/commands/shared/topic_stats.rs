@@ -67,8 +67,11 @@ async fn top(cx: &Context, args: &TopArgs) -> Outcome {
     let disks = Vec::from_iter(set_forecasts.iter().map(|set| {
         let forecast = &set.forecast;
         json!({
-            "broker": set.set, "logBytes": forecast.log_bytes, "roomBytes": forecast.room_bytes,
-            "bytesPerSecond": forecast.bytes_per_second, "lastsSeconds": forecast.time_until_full().map(|time| time.as_secs()),
+            "broker": set.set,
+            "logBytes": forecast.log_bytes,
+            "roomBytes": forecast.room_bytes,
+            "bytesPerSecond": forecast.bytes_per_second,
+            "lastsSeconds": forecast.time_until_full().map(|time| time.as_secs()),
         })
     }));
     let note = if rows.iter().all(|(_, total)| total.bytes.is_some()) {
@@ -86,20 +89,22 @@ async fn top(cx: &Context, args: &TopArgs) -> Outcome {
          too stay until their log files expire.",
         text::size(bytes)
     ));
-    Ok(
-        Report::new(json!({ "topics": json_rows(&rows, columns), "estimatedUnlistedBytes": unlisted_bytes, "disks": disks }))
-            .screen_columns(&rows, columns, &["#In/s"])
-            .line("")
-            .line(note)
-            .lines(removed_note)
-            .lines(unlisted_note)
-            .lines(
-                set_forecasts
-                    .iter()
-                    .map(|set| format!("{}: {}", set.set, set.forecast.summary_text())),
-            )
-            .with_failures(failures),
+    Ok(Report::new(json!({
+        "topics": json_rows(&rows, columns),
+        "estimatedUnlistedBytes": unlisted_bytes,
+        "disks": disks,
+    }))
+    .screen_columns(&rows, columns, &["#In/s"])
+    .line("")
+    .line(note)
+    .lines(removed_note)
+    .lines(unlisted_note)
+    .lines(
+        set_forecasts
+            .iter()
+            .map(|set| format!("{}: {}", set.set, set.forecast.summary_text())),
     )
+    .with_failures(failures))
 }
 
 /// The bytes of the logs that belong to none of these topics, or 0 if the error of the estimates could explain them.

@@ -76,7 +76,9 @@ pub(super) fn nodes_table(state: &ClusterState) -> Markup {
         .right_aligned("Sync time", |node| or_dash(node.fsync_time_text()))
         .right_aligned("Disk", |node| {
             html! {
-                @if let Some(used) = node.disk_usage() { meter min="0" max="1" high=(disk::HIGH_USAGE) optimum="0" value=(format!("{used:.3}")) {} " " }
+                @if let Some(used) = node.disk_usage() {
+                    meter min="0" max="1" high=(disk::HIGH_USAGE) optimum="0" value=(format!("{used:.3}")) {} " "
+                }
                 (or_dash(node.disk_text()))
             }
         })
@@ -104,7 +106,9 @@ pub(super) fn other_servers_table(state: &ClusterState, missing: &[MissingServer
             addr: &server.addr,
             health: health_badge(server.state.colour(), server.state.label()),
             details: html! {
-                @if let Some(stats) = &server.stats { a href="/filters" { (count(stats.filters.len() as i64, "running filter")) } }
+                @if let Some(stats) = &server.stats {
+                    a href="/filters" { (count(stats.filters.len() as i64, "running filter")) }
+                }
             },
         }));
     }
@@ -120,7 +124,8 @@ pub(super) fn other_servers_table(state: &ClusterState, missing: &[MissingServer
         health: health_badge(proxy.state.colour(), proxy.health_label()),
         details: html! {
             @if !proxy.state.is_unreachable() {
-                (count(proxy.report.clients, "client")) ", " (count(proxy.report.connections, "connection")) ", version " (proxy.report.version)
+                (count(proxy.report.clients, "client")) ", " (count(proxy.report.connections, "connection"))
+                ", version " (proxy.report.version)
             }
         },
     }));
@@ -129,5 +134,10 @@ pub(super) fn other_servers_table(state: &ClusterState, missing: &[MissingServer
         .nowrap("Address", |server| server.addr)
         .nowrap("Health", |server| &server.health)
         .text("Details", |server| &server.details);
-    html! { @if !servers.is_empty() { h2 { @if state.layout == Layout::Nodes { "Proxies" } @else { "Other servers" } } (table) } }
+    html! {
+        @if !servers.is_empty() {
+            h2 { @if state.layout == Layout::Nodes { "Proxies" } @else { "Other servers" } }
+            (table)
+        }
+    }
 }

@@ -53,7 +53,11 @@ pub(super) fn render(overview: &Overview) -> Markup {
             (tile("Topics", html! { a href="/topics" { (topics) } }, None))
             (tile("Consumer groups", html! { a href="/groups?sort=name" { (groups) } }, None))
             (tile("Lag", html! { a href="/groups" { (lag) } }, group_count_note(lagging_groups)))
-            (tile("Dead letters", html! { a href="/dead-letters" { (dead_letters) } }, group_count_note(overview.dead_letters.len())))
+            (tile(
+                "Dead letters",
+                html! { a href="/dead-letters" { (dead_letters) } },
+                group_count_note(overview.dead_letters.len()),
+            ))
             (timers_tile(snapshot))
         }
     }

@@ -163,7 +163,9 @@ pub(super) fn render(overview: &Overview, diagnoses: &DiagnosisCache) -> Markup 
         @if !problems.is_empty() {
             ul {
                 @for (_, text) in problems.iter().take(MAX_LISTED_PROBLEMS) { li { (text) } }
-                @if problems.len() > MAX_LISTED_PROBLEMS { li { "And " (problems.len() - MAX_LISTED_PROBLEMS) " more." } }
+                @if problems.len() > MAX_LISTED_PROBLEMS {
+                    li { "And " (problems.len() - MAX_LISTED_PROBLEMS) " more." }
+                }
             }
         }
         p.note {

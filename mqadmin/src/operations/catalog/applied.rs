@@ -79,8 +79,10 @@ pub(crate) async fn wait_until_applied(
                 // caller's own account.
                 Err(error) if error.kind() == ErrorKind::Unauthenticated => {
                     if catalog.sets.len() > 1 {
-                        cx.reach.warn("your own account has changed, so the other sets could not be checked: run \
-                                       `mqadmin cluster status` with valid credentials".to_owned());
+                        cx.reach.warn(
+                            "your own account has changed, so the other sets could not be checked: run `mqadmin \
+                             cluster status` with valid credentials".to_owned(),
+                        );
                     }
                 }
                 Err(error) => cx.reach.warn(format!(

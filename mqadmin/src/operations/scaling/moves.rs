@@ -406,8 +406,10 @@ impl Session<'_> {
             return Ok(());
         }
         // Broadcasting members keep their offsets locally, so no broker knows of a stopped member.
-        self.cx.reach.warn("a broadcasting group reads the topic: its stopped members miss what the new queues get \
-            until they start".to_owned());
+        self.cx.reach.warn(
+            "a broadcasting group reads the topic: its stopped members miss what the new queues get until they \
+             start".to_owned(),
+        );
         self.edit_catalog(&|edits| {
             for topic_move in &growing {
                 let mut entry = topic_move.entry(self)?;

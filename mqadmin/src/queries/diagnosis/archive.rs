@@ -66,7 +66,12 @@ fn gap_findings(address: &BrokerAddress, status: &ArchiveStatus) -> impl Iterato
         finding(
             Severity::Warning,
             "gap in the archive",
-            format!("topic {} at {}: {}", topic.topic, address.broker_name, text::count(topic.lost_messages, "message")),
+            format!(
+                "topic {} at {}: {}",
+                topic.topic,
+                address.broker_name,
+                text::count(topic.lost_messages, "message")
+            ),
             "they were damaged, were given up, or had left the log before they could be archived, so readers skip them",
             "with archiveWhenDiskFull=HOLD, a broker keeps its log until it is archived; a backup may still have the \
              messages",

@@ -133,7 +133,11 @@ fn find_partly_deleted_topics(content: &Content, findings: &mut Vec<Finding>) {
         findings.push(finding(
             Severity::Warning,
             "topic partly deleted",
-            format!("topic {name} was deleted at {}, and is still at {}", Vec::from_iter(topic.deleted_at).join(", "), Vec::from_iter(topic.sets.0.into_keys()).join(", ")),
+            format!(
+                "topic {name} was deleted at {}, and is still at {}",
+                Vec::from_iter(topic.deleted_at).join(", "),
+                Vec::from_iter(topic.sets.0.into_keys()).join(", ")
+            ),
             "clients can still send to it, and read its old messages",
             format!("`mqadmin topic delete {name}` deletes it everywhere; any change with `mqadmin topic alter {name}` \
                      keeps it"),

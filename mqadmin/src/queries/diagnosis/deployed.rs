@@ -42,7 +42,13 @@ pub(super) async fn examine(cx: &Context, masters: &[Master<'_>], findings: &mut
         findings.push(finding(
             Severity::Warning,
             FINDING_KIND,
-            format!("{}@{} ({:.12}) is at {holders}, but not at {}", version.name, version.version, version.hash, masters_except(&compared_masters, &entry.brokers)),
+            format!(
+                "{}@{} ({:.12}) is at {holders}, but not at {}",
+                version.name,
+                version.version,
+                version.hash,
+                masters_except(&compared_masters, &entry.brokers)
+            ),
             "a command has missed a broker, or the broker is new",
             "`filter attach` copies the version that it attaches; `filter delete` removes one that is not needed, or \
              whose number stands for two modules",

@@ -224,7 +224,11 @@ async fn report_differing_accounts(
         findings.push(finding(
             Severity::Warning,
             "users differ",
-            format!("{} and {} differ in users, passwords, policies or the accounts of aclFile", first.broker_name, set.broker_name),
+            format!(
+                "{} and {} differ in users, passwords, policies or the accounts of aclFile",
+                first.broker_name,
+                set.broker_name
+            ),
             "one set refuses a client that the other admits",
             "compare `mqadmin user list` and `listAcl`. Repeat a deletion that a set has missed; `copyUser` and \
              `copyAcl` fill a new set",

@@ -53,8 +53,16 @@ async fn filling_topics(cx: &Context, master: &Master<'_>, forecast: Forecast) -
             finding(
                 Severity::Warning,
                 "topic fills the disk",
-                format!("topic {topic} at {}: ~{} of {}", master.address.broker_name, text::size(bytes), text::size(capacity)),
-                format!("it still grows, and all topics share the disk. {}", forecast.summary_text().trim_end_matches('.')),
+                format!(
+                    "topic {topic} at {}: ~{} of {}",
+                    master.address.broker_name,
+                    text::size(bytes),
+                    text::size(capacity)
+                ),
+                format!(
+                    "it still grows, and all topics share the disk. {}",
+                    forecast.summary_text().trim_end_matches('.')
+                ),
                 format!(
                     "let only this topic's sends be refused: `mqadmin quota set topic {} log.bytes={}`",
                     text::quoted(&topic),

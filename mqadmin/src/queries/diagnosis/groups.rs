@@ -44,7 +44,10 @@ pub(super) async fn examine(
             "dead letters",
             format!("group {group}: {count} not handled"),
             "the group has given up on them, and they expire like all messages",
-            format!("`mqadmin dlq list {}` shows why; `dlq replay` sends them again, `dlq discard` gives up on them", text::quoted(group)),
+            format!(
+                "`mqadmin dlq list {}` shows why; `dlq replay` sends them again, `dlq discard` gives up on them",
+                text::quoted(group)
+            ),
         )
         .with_group(group)
     }));
@@ -96,8 +99,11 @@ async fn check_subscribed_topics(
                 "subscribed topic missing",
                 format!("group {group}: topic {topic}"),
                 "its members subscribe to a topic that does not exist, so they get nothing from it",
-                format!("correct the name in the consumer (`mqadmin topic list` shows the topics), or run `mqadmin \
-                         topic create {}`", text::quoted(topic)),
+                format!(
+                    "correct the name in the consumer (`mqadmin topic list` shows the topics), or run `mqadmin topic \
+                     create {}`",
+                    text::quoted(topic)
+                ),
             ).with_group(group));
         }
     }
@@ -346,8 +352,11 @@ fn check_receiving_groups(received: &ReceivedByGroup<'_>, findings: &mut Vec<Fin
                 "too many in flight",
                 format!("group {group} at {broker}"),
                 "it gets no new messages until it acknowledges some",
-                format!("`mqadmin group describe {}` shows the oldest; or raise maxInFlightPerGroup, or maxInFlight \
-                         for all groups together", text::quoted(group)),
+                format!(
+                    "`mqadmin group describe {}` shows the oldest; or raise maxInFlightPerGroup, or maxInFlight for \
+                     all groups together",
+                    text::quoted(group)
+                ),
             )
             .with_group(group)
         }));
@@ -358,8 +367,10 @@ fn check_receiving_groups(received: &ReceivedByGroup<'_>, findings: &mut Vec<Fin
                 "no order",
                 format!("group {group} for {topic}"),
                 "the topic is of type FIFO, but only a group that is set to order gets its messages in order",
-                format!("`mqadmin group alter {} --set consumeMessageOrderly=true`, or let the consumers ask for \
-                         order", text::quoted(group)),
+                format!(
+                    "`mqadmin group alter {} --set consumeMessageOrderly=true`, or let the consumers ask for order",
+                    text::quoted(group)
+                ),
             )
             .with_group(group)
         }));

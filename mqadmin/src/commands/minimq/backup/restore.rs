@@ -141,7 +141,14 @@ pub(super) async fn restore(cx: &Context, args: &RestoreArgs) -> Outcome {
     let damaged_ranges = checker.damaged_ranges();
     let damaged_ranges =
         &damaged_ranges[..damaged_ranges.partition_point(|range| range.start < end)];
-    let json = json!({ "broker": broker, "time": time, "from": base.log_start, "end": end, "users": users.is_some(), "damaged": damage_json(damaged_ranges) });
+    let json = json!({
+        "broker": broker,
+        "time": time,
+        "from": base.log_start,
+        "end": end,
+        "users": users.is_some(),
+        "damaged": damage_json(damaged_ranges),
+    });
     let about_users = describe_users(&storage, &manifest, users.as_ref()).await;
     let stale_users_warning = users.filter(|users| users.time < time).map(|users| {
         format!(

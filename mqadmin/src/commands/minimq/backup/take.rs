@@ -469,7 +469,16 @@ fn run_report(
 ) -> Report {
     let (log_info, storage) = (&copier.log_info, copier.storage);
     let (broker, size) = (log_info.broker_name, text::size(copied as u64));
-    let json = json!({ "broker": broker, "time": log_info.time, "from": log_info.first, "end": log_info.end, "copied": copied, "missed": missed_bytes, "users": has_users, "damaged": damage_json(damaged_ranges) });
+    let json = json!({
+        "broker": broker,
+        "time": log_info.time,
+        "from": log_info.first,
+        "end": log_info.end,
+        "copied": copied,
+        "missed": missed_bytes,
+        "users": has_users,
+        "damaged": damage_json(damaged_ranges),
+    });
     let report = Report::new(json).with_warnings(damage_warning(damaged_ranges));
     let report = report.line(if cx.dry_run {
         format!("{size} of {broker} would be copied to {storage}")

@@ -26,9 +26,13 @@ type Section = BTreeMap<String, Value>;
 pub(super) async fn document(cx: &Context, sets: &[SetState]) -> Result<Value, Failure> {
     let mut groups = groups_section(cx, sets);
     let filters = filters_section(cx, sets, &mut groups).await?;
-    Ok(
-        json!({ "topics": topics_section(cx, sets).await?, "groups": groups, "filters": filters, "users": users_section(cx, sets), "quotas": quotas_section(cx, sets) }),
-    )
+    Ok(json!({
+        "topics": topics_section(cx, sets).await?,
+        "groups": groups,
+        "filters": filters,
+        "users": users_section(cx, sets),
+        "quotas": quotas_section(cx, sets),
+    }))
 }
 
 fn names_in_any_set<'s, T: 's>(
@@ -131,8 +135,9 @@ async fn topics_section(cx: &Context, sets: &[SetState]) -> Result<Section, Fail
             {
                 settings.insert("order".to_owned(), true.into());
             } else {
-                cx.reach.warn(format!("the order configuration of topic {name} does not match its queues, and is left \
-                    out"));
+                cx.reach.warn(format!(
+                    "the order configuration of topic {name} does not match its queues, and is left out"
+                ));
             }
         }
         let defaults = of_topic(&new_topic(name).into());
