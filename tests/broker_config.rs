@@ -1,6 +1,5 @@
-//! The configuration of `mqbroker` as its user meets it: `-t` with good and bad files, `-p` and `-m`, and every key of
-//! RocketMQ 4.9.8 (`BrokerConfig` of RocketMQ 4.9.8) known, with its default; those without a meaning here are
-//! accepted, and it is said.
+//! The configuration of `mqbroker`: `-t` with good and bad files, `-p` and `-m`. Every key of RocketMQ 4.9.8 is known
+//! and has its default. Keys without a meaning here are accepted, and reported as such.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -48,7 +47,7 @@ fn text(bytes: &[u8]) -> &str {
     std::str::from_utf8(bytes).unwrap()
 }
 
-/// `-t` on a file with this text: whether it is good, and what was said.
+/// Runs `-t` on a file with this text. Returns whether it passes, and the output.
 fn check(home: &Path, file: &str) -> (bool, String) {
     let path = home.join("broker.conf");
     std::fs::write(&path, file).unwrap();
@@ -180,7 +179,6 @@ fn the_refusal_of_a_bad_file_names_key_value_and_line() {
     assert!(text(&output.stderr).contains("/nowhere/broker.conf"));
 }
 
-/// Every path below a folder.
 fn tree(folder: &Path) -> Vec<PathBuf> {
     let mut paths = Vec::new();
     for entry in std::fs::read_dir(folder).unwrap() {

@@ -21,7 +21,6 @@ use minimq_testkit::{Keys, Program};
 
 const QUEUES: i32 = 3;
 
-/// The command of broker `b0` with this store, and with these further settings.
 pub(crate) fn broker_command(store: &Path, settings: &[&str]) -> Process {
     let keys = Keys::broker(store).set("brokerName", "b0").with(settings);
     keys.command(env!("CARGO_BIN_EXE_mqbroker"))

@@ -2,7 +2,6 @@
 
 use std::process::Command;
 
-/// The steps, in their order.
 const STEPS: [&str; 15] = [
     "cluster",
     "topic",

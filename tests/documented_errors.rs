@@ -249,7 +249,6 @@ async fn with_a_program(id: &str, promise: &Promise, folder: &Path) -> Option<St
     Some(text)
 }
 
-/// Subscribes with an invalid module.
 async fn subscribe_with_nonsense() -> String {
     let cluster = crate::cluster_builder().start().await.unwrap();
     let client = Client::connect(cluster.name_server()).await.unwrap();

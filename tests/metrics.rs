@@ -98,7 +98,6 @@ pub(crate) fn values(text: &str, name: &str, labels: &[(&str, &str)]) -> Vec<f64
         .collect()
 }
 
-/// Waits until the figures meet a condition.
 pub(crate) async fn figures_show(address: &str, so: impl Fn(&str) -> bool) {
     let mut text = String::new();
     let found = Within(PATIENCE).attempt_async(async || {

@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Compiles C source into a library in `folder`.
 pub(crate) fn compile(folder: &Path, source: &str) -> PathBuf {
     std::fs::write(folder.join("faults.c"), source).unwrap();
     let mut cc = Command::new("cc");

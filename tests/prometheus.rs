@@ -105,7 +105,6 @@ fn without_limits(expression: &str) -> String {
     kept.join(" ")
 }
 
-/// The expressions of all alerts.
 fn of_alerts() -> Vec<String> {
     let alerts = std::fs::read_to_string(at_root("conf/prometheus/alerts.yml")).unwrap();
     let expressions = alerts

@@ -41,7 +41,7 @@ fn sends(serialize: SerializeType, count: usize) -> Vec<u8> {
     bytes
 }
 
-/// Writes all at once and reads `count` answers; `rounds` times.
+/// Writes all requests at once and reads `count` answers, `rounds` times over.
 fn produce(stream: &mut TcpStream, requests: &[u8], count: usize, rounds: usize) {
     let mut buffer = vec![0; 64 * 1024];
     for _ in 0..rounds {

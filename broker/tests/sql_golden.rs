@@ -1,13 +1,13 @@
-//! Every recorded SQL92 expression evaluates here as in RocketMQ 4.9.8, but for those that go on behind their first
-//! whole expression. The operators that search in text evaluate as in 5.5.0.
+//! Every recorded SQL92 expression evaluates here as in RocketMQ 4.9.8, except for those that have more text after
+//! their first whole expression. The operators that search in text evaluate as in 5.5.0.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use minimq_broker::filter::sql::{MAX_DEPTH, Selector};
 use minimq_protocol::properties::Properties;
 
-/// Recorded expressions, parted by `;`, that 4.9.8 takes and that are refused here. It does not read what stands behind
-/// the first whole expression: `a = 010` is `a = 0` there, `a LIKE 'x'` is `a`, which no message satisfies.
+/// Recorded expressions, separated by `;`, that 4.9.8 accepts and that are refused here. It ignores the text after the
+/// first whole expression: `a = 010` is `a = 0` there, `a LIKE 'x'` is `a`, which no message satisfies.
 const REFUSED: &str = r"
     (x IS NOT NULL) AND NULL OR TAGS >= 010 OR NOT x = '1' ; CASE WHEN a THEN b END ; EXISTS a ;
     NOT c = FALSE AND _a >= 1.5f AND c NOT BETWEEN 5 AND 9223372036854775807 ; SELECT a ; XPATH 'x' ; a + 1 = 6 ;

@@ -17,7 +17,6 @@ const LONG: Duration = Duration::from_secs(3600);
 const SHORT: Duration = Duration::from_millis(20);
 const TOPIC: &str = "topic";
 
-/// Number of pulls of queue 0 so far.
 fn pulls(fake: &Fake) -> usize {
     let all = fake.requests(request::PULL_MESSAGE).into_iter();
     all.filter(|pull| pull.ext.get("topic") == Some(TOPIC) && pull.ext.get("queueId") == Some("0"))

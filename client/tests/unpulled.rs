@@ -1,5 +1,5 @@
-//! After restarts and outages no queue stays unpulled for more than 35 seconds, with the settings a client has by
-//! default: counted from the moment when everything is there again, for each queue by a message of its own.
+//! With a client's default settings, no queue stays unpulled for more than 35 seconds after a restart or an outage. The
+//! time counts from the return of the last server, and is measured with one message for each queue.
 
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,8 @@ use crate::support::{Cluster, Seen, WAIT};
 const MOST: Duration = Duration::from_secs(35);
 const QUEUES: i32 = 4;
 
-/// A consumer with default settings, and a producer with a client of its own: its troubles help nobody else.
+/// A consumer with default settings. The producer has a client of its own, so that the consumer learns nothing from its
+/// failures.
 struct Ends {
     topic: &'static str,
     seen: Seen,
@@ -82,13 +83,13 @@ async fn every_queue_is_pulled_in_time_after_restarts_moves_and_outages() {
     let mut cluster = Cluster::start().await;
     let names = cluster.name_server_addr();
     let mut ends = Ends::start(&cluster, "restarts", &names).await;
-    // At the same address, at another one.
+    // The broker returns at the same address, and then at another one.
     cluster.stop_broker().await;
     cluster.start_broker().await;
     ends.all_pulled(Instant::now()).await;
     cluster.move_broker().await;
     ends.all_pulled(Instant::now()).await;
-    // A name server that was away, alone, and while the broker moved.
+    // The name server is away twice. The second time, the broker moves meanwhile.
     cluster.stop_name_server().await;
     ends.all_pulled(Instant::now()).await;
     cluster.start_name_server().await;

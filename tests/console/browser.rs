@@ -46,13 +46,10 @@ const WATCH_FOCUS: &str = "
 /// Most rows of a table, however many topics and groups there are.
 const MOST_ROWS: u64 = 50;
 
-/// A browser with one window.
 pub(super) struct Browser {
     _driver: Program,
-    /// Address of the driver.
     address: String,
     session: String,
-    /// Address of the console.
     console: String,
     _profile: tempfile::TempDir,
 }
@@ -142,7 +139,6 @@ impl Browser {
         self.post("/url", json!({ "url": url })).await;
     }
 
-    /// Presses these keys one after the other.
     async fn keys(&self, keys: &str) {
         let press =
             |key: char| ["keyDown", "keyUp"].map(|kind| json!({ "type": kind, "value": key }));

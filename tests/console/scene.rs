@@ -11,9 +11,9 @@ use minimq_testkit::wait::Within;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// How long a condition may take to come true.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
-/// The same for work that takes long on a busy machine: a step of a browser, or the diagnosis of a thousand groups.
+/// The time limit for work that takes long on a busy machine: a step of a browser, or the diagnosis of a thousand
+/// groups.
 pub(crate) const LONG_PATIENCE: Duration = Duration::from_secs(300);
 /// Text that would run a script if a page did not escape it.
 pub(crate) const HOSTILE: &str = "\"'></title></textarea><script>document.title='taken'</script><img src=x \
@@ -26,7 +26,6 @@ pub(crate) struct Console {
     pub(crate) address: String,
 }
 
-/// An HTTP response.
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub(crate) status: u16,
@@ -115,7 +114,6 @@ impl Console {
         answer.body
     }
 
-    /// Sends a form.
     pub(crate) async fn post(&self, path: &str, fields: &[(&str, &str)]) -> Answer {
         let body = form(fields);
         let origin = format!("http://{}", self.address);
@@ -183,7 +181,6 @@ pub(crate) fn form(fields: &[(&str, &str)]) -> String {
     pairs.collect::<Vec<_>>().join("&")
 }
 
-/// The token of the form on a page.
 pub(crate) fn token(page: &str) -> String {
     let (_, rest) = page.split_once("name=\"token\" value=\"").expect(page);
     rest.split('"').next().unwrap().to_owned()

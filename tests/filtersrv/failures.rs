@@ -4,7 +4,6 @@ use rustix::process::Signal;
 
 use super::harness::*;
 
-/// One of two is killed.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_filter_server_killed_while_pulled_from_loses_nothing_and_is_forgotten() {
     let cluster = crate::cluster_builder()

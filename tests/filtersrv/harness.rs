@@ -37,7 +37,6 @@ pub(crate) async fn client(cluster: &Cluster) -> Client {
     client.build().await.unwrap()
 }
 
-/// Creates a topic with this many queues.
 pub(crate) async fn topic(client: &Client, cluster: &Cluster, name: &str, queues: i32) {
     let config = TopicConfig {
         read_queue_nums: queues,
@@ -106,7 +105,6 @@ fn listed(route: &TopicRouteData) -> Vec<String> {
     listed
 }
 
-/// The messages that a consumer got.
 #[derive(Clone, Default)]
 pub(crate) struct Got(Arc<Mutex<Vec<u32>>>);
 
@@ -141,7 +139,6 @@ impl Got {
     }
 }
 
-/// Settings of a test's consumer.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct How {
     pub(crate) broadcast: bool,

@@ -13,7 +13,6 @@ use minimq_protocol::code::{request, response};
 
 use super::support::{Lab, WAIT, commit, finish, register_ghost, runtime, tool};
 
-/// The connections and requests that a test server has counted.
 #[derive(Debug, Default, Clone, Copy)]
 struct Counts {
     connections: usize,

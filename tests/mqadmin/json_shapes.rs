@@ -5,7 +5,6 @@ use std::sync::LazyLock;
 
 use serde_json::Value;
 
-/// What a value may be.
 #[derive(Debug, Clone)]
 enum Shape {
     Text,
@@ -110,7 +109,6 @@ impl Parser<'_> {
 }
 
 impl Shapes {
-    /// Those of the document.
     pub(crate) fn documented() -> &'static Self {
         static SHAPES: LazyLock<Shapes> = LazyLock::new(|| {
             let path = concat!(env!("CARGO_MANIFEST_DIR"), "/mqadmin/JSON.md");
@@ -223,7 +221,6 @@ impl Shapes {
         }
     }
 
-    /// Every field of every row.
     pub(crate) fn all_fields(&self) -> Seen {
         let mut all = Seen::new();
         for (name, forms) in &self.rows {

@@ -89,7 +89,7 @@ fn a_message_is_sent_and_found_by_each_of_its_names() {
             .contains("CODE: 208")
     );
 
-    // Sent again it is a second message with the same key.
+    // A message that is sent again is a second message with the same key.
     let again = lab.json(&format!("queryMsgById -i {offset_id} -s true"));
     assert_eq!(
         (&again["original"], &again["sent"]["status"]),
@@ -251,7 +251,7 @@ fn the_trace_of_a_message_is_shown() {
     );
 }
 
-/// The id counts from the start of the producer's month, which is another moment for who looks for it.
+/// An id counts time from the start of the producer's month, which is another moment in another time zone.
 #[test]
 fn a_message_is_found_by_its_id_from_another_time_zone() {
     let lab = Lab::shared();

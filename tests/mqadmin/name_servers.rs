@@ -15,7 +15,7 @@ fn keys_are_set_and_deleted() {
         lab.ok("deleteKvConfig -s ADM_NS -k k1"),
         "delete kv config from namespace success.\n"
     );
-    // What is not there is deleted all the same.
+    // Deleting a key that does not exist succeeds.
     assert!(lab.json("updateKvConfig -s OTHER_NS -k k -v v")["done"].is_string());
 }
 

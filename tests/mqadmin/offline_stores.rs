@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::support::{Lab, bare, runtime};
 
-/// Turns the first byte of a body that is stored in the first file of a log.
+/// Damages the first byte of a body that is stored in the first file of a log.
 pub(crate) fn turn_byte(store: &Path, body: &[u8]) -> usize {
     let file = store.join("commitlog").join(format!("{:020}", 0));
     let bytes = std::fs::read(&file).unwrap();
@@ -119,7 +119,6 @@ fn a_store_is_checked_and_shown_and_damage_is_reported_with_its_offset() {
         std::fs::remove_file(store.join(name)).unwrap();
     }
 
-    // One byte of the second body is turned.
     let place = records[1]["commitLogOffset"].as_u64().unwrap();
     turn_byte(&store, b"second-body");
     let run = bare(&format!("storeVerify {dir}"));

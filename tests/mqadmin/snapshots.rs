@@ -201,7 +201,6 @@ fn lines_of(text: &str, beginnings: &[&str]) -> String {
     lines.map(|line| format!("{line}\n")).collect()
 }
 
-/// All commands that the tool lists.
 fn commands() -> Vec<String> {
     let list = bare("").out;
     let lines = list.lines().filter_map(|line| line.strip_prefix("   "));

@@ -10,10 +10,8 @@ use serde_json::Value;
 
 use super::json_shapes::{Seen, Shapes};
 
-/// How long a condition may take to come true.
 pub(crate) const WAIT: Within = Within::seconds(60);
 
-/// The result of a run of the tool.
 #[derive(Debug)]
 pub(crate) struct Run {
     pub(crate) status: i32,
@@ -50,7 +48,6 @@ pub(crate) fn tool() -> Command {
     command
 }
 
-/// Runs a command to its end.
 pub(crate) fn finish(command: &mut Command) -> Run {
     let output = command.output().unwrap();
     Run {
@@ -65,7 +62,6 @@ pub(crate) fn bare(line: &str) -> Run {
     finish(tool().args(line.split_whitespace()))
 }
 
-/// A runtime for the clients of a test.
 pub(crate) fn runtime() -> tokio::runtime::Runtime {
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)

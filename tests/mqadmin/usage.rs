@@ -1,4 +1,4 @@
-//! How the tool is called: names, options, help, mistakes, and servers that are not there (case cli-01).
+//! How the tool is called: names, options, help, mistakes, and servers that are not there.
 
 use std::path::Path;
 

@@ -166,7 +166,7 @@ fn three_agree_though_one_is_killed_and_all_start_again() {
         begin.elapsed()
     );
 
-    // It comes back, and all start again, on what they have.
+    // The killed one returns, and then all restart with their stored data.
     let id = u64::try_from(place).unwrap();
     servers.insert(place, start(folder, &list, id, &dead));
     WAIT.until("the killed one to follow", || {

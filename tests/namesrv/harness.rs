@@ -76,7 +76,6 @@ impl NameServer {
     }
 }
 
-/// A connection to the name server.
 pub(crate) struct Peer {
     stream: TcpStream,
     opaque: i32,
@@ -91,7 +90,6 @@ impl Peer {
         Self { stream, opaque: 0 }
     }
 
-    /// Sends a request and returns its answer.
     pub(crate) fn call(&mut self, mut request: Command) -> Command {
         self.opaque += 1;
         request.opaque = self.opaque;
@@ -106,7 +104,6 @@ impl Peer {
         self.stream.write_all(bytes).unwrap();
     }
 
-    /// The next answer.
     pub(crate) fn answer(&mut self) -> Command {
         let answer = self
             .try_answer()
@@ -152,7 +149,6 @@ impl Peer {
     }
 }
 
-/// The content of a broker's registration.
 #[derive(Debug, Clone)]
 pub(crate) struct Broker {
     pub(crate) cluster: String,
@@ -231,7 +227,6 @@ impl Broker {
     }
 }
 
-/// A request with these header fields.
 pub(crate) fn with_fields(code: i32, fields: &[(&str, &str)]) -> Command {
     let request = Command::request(code);
     fields.iter().fold(request, |request, (key, value)| {

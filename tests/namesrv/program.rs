@@ -171,7 +171,7 @@ fn after_a_signal_open_requests_are_answered_before_the_end() {
     let mut idle = server.peer();
     assert_eq!(idle.call(Command::request(106)).code, 0);
     peer.send(&broker.request().to_frame());
-    // It is at work on it once others see its first topic.
+    // The registration is running once others see its first topic.
     WAIT.until("the registration to begin", || {
         idle.route("Topic0").map(|_| ())
     });

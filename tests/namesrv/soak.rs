@@ -165,8 +165,8 @@ fn random_frames_cause_no_errors_and_memory_does_not_grow() {
     let kib: Vec<u64> = samples.iter().map(|bytes| bytes >> 10).collect();
     println!("{sent} frames in {seconds} s; RssAnon in KiB: {kib:?}");
     assert!(sent > 1000, "only {sent} frames");
-    // The last quarter against the one before: what is not given back would show. Until the tables and the threads'
-    // buffers are as full as they get, memory grows for some millions of frames.
+    // A leak would show between the last quarter and the one before. Until the tables and the threads' buffers are as
+    // full as they get, memory grows for some millions of frames.
     let most = |part: &[u64]| part.iter().copied().max().unwrap_or_default();
     let quarter = samples.len() / 4;
     let (early, late) = (

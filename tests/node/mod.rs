@@ -67,7 +67,6 @@ impl Machines {
         machines
     }
 
-    /// One ready node.
     fn one() -> Self {
         let mut machines = Self::new(1);
         machines.start_all(&[0], "--key cluster.key");

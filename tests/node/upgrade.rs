@@ -14,7 +14,6 @@ use crate::replication::load::{Load, QUEUES, until_more_copied};
 const ALL: [usize; 3] = [0, 1, 2];
 const WITH_KEY: &str = "--key cluster.key";
 
-/// A message at its position.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Stored {
     queue: i32,

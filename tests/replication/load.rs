@@ -53,7 +53,6 @@ pub(crate) fn until_more_copied(copied: impl Fn() -> usize) {
     }
 }
 
-/// What became of the messages.
 #[derive(Default)]
 pub(crate) struct Sent {
     /// Slaves have these.

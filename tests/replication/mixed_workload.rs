@@ -237,7 +237,6 @@ fn offset_request(code: i32) -> Command {
         .with_ext("queueId", "0")
 }
 
-/// The client at work.
 pub(crate) struct Work {
     caller: Caller,
     ends: Arc<AtomicBool>,

@@ -25,7 +25,6 @@ const SENDERS: u64 = 4;
 
 type SharedLedger = Arc<Mutex<Ledger<u64>>>;
 
-/// How the members of a group leave.
 #[derive(Clone, Copy)]
 enum Leaves {
     /// They stay until the end.

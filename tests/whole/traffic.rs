@@ -110,12 +110,10 @@ fn state_of(number: u64) -> TransactionState {
     }
 }
 
-/// Whether the example filter keeps this message.
 fn passes(number: u64) -> bool {
     number > 10 && number.is_multiple_of(3)
 }
 
-/// Running producers and consumers of all kinds.
 pub(crate) struct Traffic {
     ledger: SharedLedger,
     stop: Arc<AtomicBool>,

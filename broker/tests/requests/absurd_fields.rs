@@ -267,7 +267,6 @@ pub(crate) const SERVED: &[(i32, &[&str])] = &[
     ),
 ];
 
-/// Values for every field of a request.
 const ABSURD: [&str; 9] = [
     "",
     "0",

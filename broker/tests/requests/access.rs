@@ -31,7 +31,7 @@ accounts:
     secretKey: filter-secret
 ";
 
-/// Codes for admin accounts only. None of our own changes anything.
+/// Codes that only admin accounts may use.
 const ADMINS_ONLY: [i32; 52] = [
     17, 18, 25, 50, 51, 53, 200, 207, 215, 222, 225, 301, 306, 314, 316, 323, 329, 31022, 31024,
     31007, 31030, 31031, 31032, 31033, 401, 31041, 31042, 31043, 31044, 3001, 3002, 3003, 3004,
@@ -203,7 +203,7 @@ async fn permissions_of_topics_and_groups_have_defaults() {
         oneway.mark_oneway();
         broker.client.oneway(&broker.addr, oneway).await.unwrap();
     }
-    // Answered after the one-way ones: none of them has left anything.
+    // This is answered after the one-way sends, none of which may have stored anything.
     broker.call(user(send_request("TSUB", &[], "x"))).await;
     let max = broker.broker.store.log_store().next_queue_offset("TSUB", 0);
     assert_eq!(max.get(), 1, "the admin's alone");
@@ -272,7 +272,7 @@ async fn requests_that_change_settings_for_all_clients_need_an_admin() {
         let answer = broker.call(admin(command)).await;
         assert_eq!(answer.code, 0, "{code}: {}", answer.remark());
     }
-    // Every code there is: by a plain account the admins' ones are refused, the others for other reasons only.
+    // A plain account is refused for lack of admin rights on exactly these codes.
     let codes = super::absurd_fields::SERVED.iter().map(|(code, _)| *code);
     for code in codes.chain([request::END_TRANSACTION]) {
         let answer = broker.call(user(Command::request(code))).await;
@@ -423,7 +423,7 @@ async fn accounts_change_by_request_and_by_file_and_secrets_are_never_shown() {
         0
     );
 
-    // Edited by hand: in force within the watch's time.
+    // A file that is edited by hand takes effect without a request.
     let file = broker.folder.path().join("conf/plain_acl.yml");
     std::fs::write(&file, ACCOUNTS).unwrap();
     until_async("the file to be read", async || {

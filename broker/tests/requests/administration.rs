@@ -112,7 +112,6 @@ async fn a_changed_setting_takes_effect_at_once() {
     broker.stop().await;
 }
 
-/// Sends a frame over a plain socket, and returns the answer.
 async fn raw(addr: &str, header: &str, body: &str) -> Command {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     let mut frame = Vec::new();

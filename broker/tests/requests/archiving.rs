@@ -40,7 +40,6 @@ const EAGER: [&str; 8] = [
 ];
 const MONTH: &str = "+reserve.time=720";
 
-/// The clock and the archive of a test's brokers.
 struct Site {
     time: Time,
     objects: Simulated,
@@ -134,7 +133,6 @@ async fn body_of(broker: &Harness, request: Command) -> bytes::Bytes {
     answer.body
 }
 
-/// Sends messages to T whose bodies are these numbers.
 async fn send(broker: &Harness, numbers: Range<i64>) {
     for number in numbers {
         broker.send("T", &[], &format!("{number:<900}")).await;

@@ -16,7 +16,7 @@ use super::support::wire::*;
 
 const QUEUES: i32 = 4;
 
-/// A producer that sends `count` messages with `in_flight` sends at a time. It stops early if its connection ends.
+/// Sends `count` messages, and stops early if its connection ends.
 async fn produce(
     addr: std::net::SocketAddr,
     name: String,

@@ -103,7 +103,6 @@ impl Service for Way {
     }
 }
 
-/// The name servers and the clock of a test.
 struct Site {
     time: Time,
     way: Way,

@@ -51,8 +51,7 @@ async fn the_last_heartbeat_determines_the_subscription_of_a_group() {
     assert!(body.contains("\"a\"") && body.contains("\"b\""), "{body}");
 }
 
-/// Members are notified when others join or leave, also by a closed connection. Two changes at the same time cause one
-/// notification.
+/// Two changes at the same time cause one notification.
 #[tokio::test(flavor = "multi_thread")]
 async fn members_are_notified_when_others_join_or_leave() {
     let broker = Harness::start(&[]).await;
@@ -138,7 +137,7 @@ async fn a_queue_lock_has_one_owner_in_each_group() {
     }
 }
 
-/// Requests of one connection take effect in their order, even if the client does not wait for the answers in between.
+/// This holds even if the client does not wait for the answers in between.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn lock_and_unlock_requests_of_a_connection_keep_their_order() {
     let broker = Harness::start(&[]).await;

@@ -100,7 +100,6 @@ async fn a_running_master_replaces_a_record_that_nobody_has_by_a_snapshot() {
     master.stop().await;
 }
 
-/// A byte of a record.
 enum Byte {
     FromStart(i64),
     FromEnd(i64),

@@ -17,7 +17,6 @@ use super::in_sync::in_sync;
 use super::replication::{FILES, NameServer, SLAVE, end, has_all};
 use super::support::{Harness, TIMEOUT, send_request, signed};
 
-/// Waits until the slave reports an error that contains these words.
 pub(super) async fn trouble(slave: &Harness, words: &[&str]) {
     let mut last = None;
     until_async(&words.join(", "), async || {

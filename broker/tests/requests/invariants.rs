@@ -7,9 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use minimq_testkit::Ledger;
 
-/// Topic and queue.
 pub(crate) type Queue = (String, i32);
-/// Queue and offset.
 type QueuePosition = (Queue, i64);
 
 #[derive(Debug, Default)]
@@ -23,7 +21,6 @@ pub(crate) struct GroupLedgers {
 }
 
 impl GroupLedgers {
-    /// Records an acknowledged send of `producer`.
     pub(crate) fn acknowledged(&mut self, producer: &str, queue: &Queue, offset: i64, body: &str) {
         let known = self
             .acknowledged
@@ -44,7 +41,6 @@ impl GroupLedgers {
         *last = offset;
     }
 
-    /// Records a delivery to a consumer of `group`.
     pub(crate) fn delivered(&mut self, group: &str, queue: &Queue, offset: i64, body: &str) {
         let message = ((queue.clone(), offset), body.to_owned());
         self.groups
@@ -53,12 +49,10 @@ impl GroupLedgers {
             .deliver_in_order(message, queue, offset);
     }
 
-    /// Number of acknowledged messages.
     pub(crate) fn count(&self) -> usize {
         self.acknowledged.len()
     }
 
-    /// All violations.
     pub(crate) fn faults(&self, groups: &[&str]) -> Vec<String> {
         let mut faults = self.faults.clone();
         for group in groups {

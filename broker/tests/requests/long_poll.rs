@@ -122,7 +122,6 @@ async fn hold(broker: &Harness, wire: &mut Wire, pull: Pull<'_>) -> i32 {
     opaque
 }
 
-/// A held pull is answered according to the group's subscription at that moment, not to the one when the pull arrived.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_held_pull_is_answered_by_the_current_subscription() {
     let broker = Harness::start(&[]).await;
@@ -157,8 +156,7 @@ async fn a_held_pull_is_answered_by_the_current_subscription() {
     assert!(matches!(pulled.next, 1 | 2), "{}", pulled.next);
 }
 
-/// If the group, topic or client is no longer allowed to consume, a held pull is refused instead of answered with
-/// messages.
+/// The group, the topic or the client may lose the permission to consume while the pull is held.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_held_pull_is_refused_if_a_new_one_would_be_refused() {
     let broker = Harness::start(&[]).await;
@@ -195,7 +193,6 @@ async fn a_held_pull_is_refused_if_a_new_one_would_be_refused() {
     }
 }
 
-/// A pull is answered even if its message arrives at the moment when the broker begins to hold the pull.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_message_that_arrives_while_a_pull_begins_to_wait_wakes_it() {
     let broker = Harness::start(&[]).await;

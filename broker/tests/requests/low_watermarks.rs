@@ -197,7 +197,7 @@ async fn a_floor_survives_a_restart_a_crash_and_the_loss_of_the_queue_files() {
     send(&broker, 0).await;
     let broker = broker.cut_at(i64::MAX, &[FILES]).await;
     assert_eq!(kept(&broker, 0).await, 1..2);
-    // The floor is then read from a snapshot.
+    // The low watermark is then read from a snapshot.
     broker.create_topic("Other", 1).await;
     let created = newest(&broker, name::JOURNAL_TOPIC).await;
     until_async("a snapshot", async || {

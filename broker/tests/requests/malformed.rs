@@ -9,7 +9,6 @@ use minimq_protocol::code::response;
 use super::support::Harness;
 use super::support::wire::*;
 
-/// An unknown code is answered 3, unless it is one-way.
 #[tokio::test(flavor = "multi_thread")]
 async fn unknown_codes_are_answered_unless_one_way() {
     let broker = Harness::start(&[]).await;
@@ -80,7 +79,7 @@ async fn requests_without_their_fields_are_refused() {
     ok(&wire.send(&Send::new("T", 0, b"m")).await);
 }
 
-/// The headers without extFields at all, as some clients write them.
+/// Some clients write headers without `extFields`.
 #[tokio::test(flavor = "multi_thread")]
 async fn json_headers_without_ext_fields_are_refused_and_not_dropped() {
     use tokio::io::AsyncWriteExt;
@@ -161,7 +160,7 @@ async fn separators_inside_properties_do_not_merge_them() {
     }
 }
 
-/// Heartbeats of other clients lack members or carry texts we do not know.
+/// Heartbeats of other clients lack fields, or have values that we do not know.
 #[tokio::test(flavor = "multi_thread")]
 async fn heartbeats_without_optional_fields_are_accepted_and_damaged_ones_refused() {
     let broker = Harness::start(&[]).await;

@@ -56,7 +56,6 @@ async fn offsets_topics_groups_and_messages_survive_a_restart() {
     assert_eq!(refused.code, response::NO_PERMISSION);
 }
 
-/// A delayed message comes when it is due, not before, though the broker is restarted meanwhile, and only once.
 #[tokio::test(flavor = "multi_thread")]
 async fn delayed_messages_are_delivered_once_and_on_time_across_restarts() {
     let (environment, time) = manual_time();
@@ -118,7 +117,6 @@ async fn delayed_messages_are_on_time() {
     assert!(late[0] <= 20, "late by {late:?} ms");
 }
 
-/// Delayed messages that find no room are delivered once there is some, in order, and those before them not again.
 #[tokio::test(flavor = "multi_thread")]
 async fn delayed_messages_are_delivered_once_and_in_order_after_the_log_was_full() {
     const FILE: u64 = 65_536;

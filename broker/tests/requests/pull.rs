@@ -35,7 +35,6 @@ async fn offsets_outside_the_queue_are_corrected() {
     }
 }
 
-/// Every check of permissions and existence has its own code.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_code_of_a_refused_pull_names_the_reason() {
     let broker = Harness::start(&[]).await;
@@ -113,7 +112,7 @@ async fn a_pull_respects_the_limits_of_count_and_bytes() {
     assert_eq!(wire.pull(&pull).await.code, response::SYSTEM_ERROR);
 }
 
-/// What a filter leaves out still moves the offset on.
+/// Messages that a filter drops still advance the offset.
 #[tokio::test(flavor = "multi_thread")]
 async fn filtered_pulls_make_progress() {
     let broker = Harness::start(&[]).await;
@@ -172,7 +171,7 @@ async fn filtered_pulls_make_progress() {
     assert!(pulls <= 4, "{pulls} pulls");
 }
 
-/// A pull whose commit bit is set commits its group's offset; one without does not.
+/// It does so only if its commit bit is set.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pull_commits_the_offset_that_it_contains() {
     let broker = Harness::start(&[]).await;

@@ -101,7 +101,6 @@ impl NameServer {
         received.pop().unwrap()
     }
 
-    /// The last registration that it got.
     fn registered(&self) -> RegisterBrokerBody {
         let all = self.received.lock().unwrap();
         let last = all

@@ -320,7 +320,6 @@ async fn a_slave_of_a_java_master_deletes_a_deleted_topic_and_keeps_open_transac
     slave.stop().await;
 }
 
-/// The recorded data of a Java master.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slave_copies_log_and_tables_of_a_java_master_and_begins_a_journal_as_master() {
     let sent = recorded("conn1.master-to-slave.bin");

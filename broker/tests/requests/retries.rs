@@ -15,7 +15,6 @@ use super::transactions::{GROUP, Half, TX, end, start};
 const RETRY: &str = "%RETRY%G";
 const MESSAGES: usize = 12;
 
-/// Sets the queues of a topic.
 pub(super) fn queues(topic: &str, read: i32, write: i32) -> Command {
     Command::request(request::UPDATE_AND_CREATE_TOPIC)
         .with_ext("topic", topic)
@@ -26,7 +25,6 @@ pub(super) fn queues(topic: &str, read: i32, write: i32) -> Command {
         .with_ext("topicFilterType", "SINGLE_TAG")
 }
 
-/// Sets the retry queues of group `G`.
 fn retry_queues(count: i32) -> Command {
     let group = SubscriptionGroupConfig {
         retry_queue_nums: count,

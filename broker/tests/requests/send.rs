@@ -67,7 +67,7 @@ async fn properties_of_the_greatest_length_are_stored() {
     assert_eq!(lengths.collect::<Vec<_>>(), [32_767, 32_767]);
 }
 
-/// Each message of a batch keeps its own properties, whether or not they end with a separator.
+/// This holds whether or not the properties end with a separator.
 #[tokio::test(flavor = "multi_thread")]
 async fn batched_messages_keep_their_own_properties() {
     let broker = Harness::start(&[]).await;
@@ -176,7 +176,6 @@ async fn topic_names_are_checked_alike_when_created_and_sent_to() {
     }
 }
 
-/// Several sends that arrive together are each checked against their own topic.
 #[tokio::test(flavor = "multi_thread")]
 async fn sends_to_several_topics_in_one_write_do_not_share_checks() {
     let broker = Harness::start(&[]).await;
@@ -210,7 +209,6 @@ async fn sends_to_several_topics_in_one_write_do_not_share_checks() {
     broker.until_readable("narrow", 0, 1).await;
 }
 
-/// A synchronous master without a slave stores the message, and reports at once that there is no slave.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_synchronous_master_without_slaves_answers_that_no_slave_is_available() {
     // If the broker waited for a slave, the send would get no answer.
@@ -242,8 +240,7 @@ async fn one_way_sends_are_stored_without_an_answer() {
     assert_eq!(number(&answer, "queueOffset"), 10);
 }
 
-/// Messages are dispatched after their answers are written. They are also dispatched if the sender has disconnected
-/// before.
+/// Messages are dispatched after their answers are written.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_message_is_dispatched_when_its_sender_disconnects_before_the_answer() {
     let broker = Harness::start(&[]).await;
@@ -269,8 +266,6 @@ async fn a_message_is_dispatched_when_its_sender_disconnects_before_the_answer()
     assert_eq!(readable, stored);
 }
 
-/// A message that a consumer sends back is delivered again through the retry topic. In the end it becomes a dead
-/// letter.
 #[tokio::test(flavor = "multi_thread")]
 async fn messages_sent_back_are_retried_and_then_become_dead_letters() {
     let broker = Harness::start(&["messageDelayLevel=0s 0s 0s 0s 0s"]).await;

@@ -33,7 +33,6 @@ pub(crate) fn blocks_in(mut sent: &[u8]) -> Vec<(i64, Vec<u8>)> {
     blocks
 }
 
-/// The connection of a slave.
 struct Slave(TcpStream);
 
 impl Slave {
@@ -217,7 +216,6 @@ async fn with_access_control_only_listed_addresses_copy_the_log() {
     }
 }
 
-/// The answers of a synchronous master without a slave, with a silent one, and with one that acknowledges.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_synchronous_master_answers_when_the_fastest_slave_has_the_message() {
     for flush in ["ASYNC_FLUSH", "SYNC_FLUSH"] {

@@ -233,7 +233,7 @@ async fn invalid_expressions_are_refused_everywhere() {
         "a > -",
     ];
     refused_everywhere(&broker, &bad).await;
-    // In a heartbeat: the pulls by that subscription are refused.
+    // An invalid expression in a heartbeat makes the pulls with that subscription fail.
     broker
         .register_consumer("G", "T", ("SQL92", "a =="), 1)
         .await;
@@ -271,7 +271,7 @@ async fn expressions_nested_too_deep_or_too_long_are_refused_everywhere_with_the
             assert!(answer.remark().contains(&limit), "{}", answer.remark());
         }
     }
-    // Up to the limits they are as any other; what is refused takes no other expression along.
+    // Expressions up to the limits work, and a refused one does not affect the others.
     matching(&broker, &[&nested(MAX_DEPTH / 2), "a = 5"]).await;
     let longest = long(MAX_LENGTH);
     assert_eq!(check(&broker, &longest).await.code, 0);

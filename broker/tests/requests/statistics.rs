@@ -127,7 +127,7 @@ async fn hour_and_day_are_counted_separately_from_the_minute() {
     assert_eq!(in_day, (3, rate(3, HOUR), 1.0));
     let [_, in_hour, in_day] = spans(&broker, "GROUP_GET_NUMS", "T@G").await;
     assert_eq!((in_hour.0, in_day.0), (3, 3));
-    // Two more in the second hour: the hour knows only them once the first three are an hour away, the day all.
+    // Two more follow in the second hour. The hour's sum then has only these two, and the day's sum has all five.
     for times in 1..=6 {
         hour(times);
     }
@@ -223,7 +223,7 @@ async fn runtime_information_has_every_key_that_tools_read() {
     assert!(table["earliestMessageTimeStamp"].parse::<i64>().unwrap() > 0);
     let ratio: f64 = table["commitLogDiskRatio"].parse().unwrap();
     assert!((0.0..=1.0).contains(&ratio));
-    // Stage by stage, beyond 4.9.8.
+    // RocketMQ 4.9.8 does not have these figures of single stages.
     for key in [
         "store.append_holds",
         "store.appended_messages",
@@ -247,7 +247,7 @@ async fn runtime_information_shows_the_time_of_each_stage_of_a_send() {
     let figure = |key: &str| table[&format!("send.{key}")].parse::<u64>().unwrap();
     assert_eq!((figure("timed_reads"), figure("timed_messages")), (3, 3));
     for stage in ["parse_nanos", "append_nanos", "answer_nanos", "write_nanos"] {
-        // Of a send, less than its answer took.
+        // A stage takes less time than the whole send.
         assert!((1..60_000_000_000).contains(&figure(stage)), "{stage}");
     }
     broker.stop().await;

@@ -25,7 +25,6 @@ use minimq_testkit::{Keys, ports};
 
 use wire::Wire;
 
-/// How long an answer may take.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(crate) const WITH_METRICS: &[&str] = &[
@@ -45,13 +44,12 @@ pub(crate) fn manual_time() -> (Environment, ManualTime) {
     (environment, time)
 }
 
-/// A running broker and a client of it.
 pub(crate) struct Harness {
     pub(crate) broker: Arc<Broker>,
     pub(crate) folder: Arc<TemporaryFolder>,
     pub(crate) client: Client,
     pub(crate) addr: String,
-    /// Requests of the broker to the client, with what it answers to each.
+    /// The broker's requests to the client, and the code with which the client answers.
     pub(crate) received: Arc<Received>,
     local: LocalBroker,
 }
@@ -60,11 +58,10 @@ fn now_ms() -> i64 {
     Clock::system().now_ms()
 }
 
-/// What the broker sent to the client.
 #[derive(Default)]
 pub(crate) struct Received {
     pub(crate) requests: Mutex<Vec<Command>>,
-    /// Code of the answers.
+    /// The code with which the client answers.
     pub(crate) answer: Mutex<i32>,
 }
 
@@ -118,14 +115,12 @@ impl Harness {
         Self::start_as(Environment::default(), folder, settings).await
     }
 
-    /// Starts a broker whose timings `shorten` has changed.
     pub(crate) async fn start_timed(settings: &[&str], shorten: impl FnOnce(&mut Timings)) -> Self {
         let mut environment = Environment::default();
         shorten(&mut environment.timings);
         Self::start_with(environment, settings).await
     }
 
-    /// Starts a broker with the clock, disk and timings of `environment`.
     pub(crate) async fn start_with(environment: Environment, settings: &[&str]) -> Self {
         Self::start_as(environment, TemporaryFolder::new().unwrap(), settings).await
     }
@@ -253,12 +248,10 @@ impl Harness {
         self.local.addr()
     }
 
-    /// Waits until the broker has finished its background work.
     pub(crate) async fn settle(&self) {
         self.local.settle().await;
     }
 
-    /// Number of open connections.
     pub(crate) fn connections(&self) -> usize {
         self.local.running().server().connection_count()
     }
@@ -514,7 +507,6 @@ impl tracing::Subscriber for Warnings {
     fn exit(&self, _span: &tracing::span::Id) {}
 }
 
-/// Signs a request for an account.
 pub(crate) fn signed(mut command: Command, access_key: &str, secret: &str) -> Command {
     command.ext.push(acl_signature::ACCESS_KEY, access_key);
     let signature = acl_signature::sign(secret, command.ext.iter(), &command.body);

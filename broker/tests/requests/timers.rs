@@ -28,7 +28,6 @@ pub(super) const RETENTION: [&str; 3] = [
     "deleteCommitLogFilesInterval=0",
 ];
 
-/// The clock of a test's brokers.
 pub(super) struct Time {
     pub(super) start: i64,
     pub(super) manual: ManualTime,

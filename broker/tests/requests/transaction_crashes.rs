@@ -139,7 +139,7 @@ async fn a_rollback_that_crashed_before_its_op_message_stays_invisible() {
 async fn a_message_whose_producer_never_answers_is_discarded_after_the_last_check() {
     let broker = start(&QUICK).await;
     broker.register_producer(GROUP, "producer-1").await;
-    // With a delay level: it takes no effect before a commit, in a copy neither.
+    // A delay level takes no effect before a commit, not even in a copy.
     half(&broker, &[("DELAY", "1")]).await;
     let aside = arrived(&broker, name::TRANS_CHECK_MAX_TIME_TOPIC, 0).await;
     let properties = aside.properties();

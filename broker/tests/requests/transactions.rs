@@ -37,7 +37,7 @@ pub(crate) async fn half(broker: &Harness, more: &[(&str, &str)]) -> Half {
 }
 
 impl Half {
-    /// By the answer to its sender.
+    /// Reads it from the answer to its send.
     pub(crate) fn of(answer: &Command) -> Self {
         let header: SendMessageResponse<'_> = answer.header().unwrap();
         let id: OffsetId = header.msg_id.parse().unwrap();

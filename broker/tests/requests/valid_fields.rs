@@ -1,5 +1,5 @@
-//! Every request code of the broker with right fields: the answer it is to get. And that the tables of codes here are
-//! the codes that the broker serves.
+//! Every request code of the broker gets the expected answer if its fields are valid. The tables of codes in these
+//! tests must list exactly the codes that the broker serves.
 
 use std::collections::BTreeSet;
 
@@ -29,7 +29,7 @@ fn stored(answer: &Command) -> (String, String) {
     (header.msg_id.to_owned(), id.physical_offset.to_string())
 }
 
-/// A request each, with the code of its answer: what reads first, what deletes last.
+/// A request for each code, with the code of its answer. Those that read come first, and those that delete last.
 pub(super) async fn right(broker: &Harness) -> Vec<(Command, i32)> {
     let (message_id, message_at) = stored(&broker.send("T", &[("KEYS", "k")], "x").await);
     let half = [("TRAN_MSG", "true"), ("PGROUP", "PG")];

@@ -8,7 +8,6 @@ use tokio::net::{TcpSocket, TcpStream};
 
 use super::support::{Harness, consumer, new_client, warnings};
 
-/// Waits for a log line that contains all these words.
 async fn logged(parts: &[&str]) {
     until_async("the line in the log", async || {
         let lines = warnings().lock().unwrap();

@@ -42,7 +42,6 @@ impl Invariants {
         self.0.lock().ledger.deliver(body);
     }
 
-    /// Records the start of an ordered handler.
     pub fn begin(&self, delivery: &Delivery) {
         let mut state = self.0.lock();
         if !state.running.insert(delivery.queue().clone()) {
@@ -51,7 +50,6 @@ impl Invariants {
         }
     }
 
-    /// Records the end of an ordered handler.
     pub fn end(&self, delivery: &Delivery) {
         self.deliver(delivery);
         let mut state = self.0.lock();

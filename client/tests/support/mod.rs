@@ -217,7 +217,6 @@ impl Cluster {
     }
 }
 
-/// How long a condition may take to come true.
 pub const WAIT: Within = Within::seconds(40);
 
 /// Fails if the call takes longer than [`WAIT`].

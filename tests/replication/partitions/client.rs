@@ -13,14 +13,12 @@ use parking_lot::Mutex;
 use crate::replication::WAIT;
 use crate::replication::load::{Load, QUEUES, Taken, now};
 
-/// What a client was told.
 #[derive(Default)]
 pub(super) struct Told {
     /// Messages that were acknowledged as copied.
     pub(super) acknowledged: Vec<Taken>,
     /// Messages that no slave had when they were answered: they may be lost.
     pub(super) alone: Vec<Taken>,
-    /// Messages that were delivered.
     pub(super) consumed: Vec<Taken>,
 }
 
@@ -110,7 +108,6 @@ fn write(text: &mut String, what: &str, all: &[Taken]) {
     }
 }
 
-/// What a client has written.
 pub(super) fn read(file: &Path) -> Told {
     let mut told = Told::default();
     for line in std::fs::read_to_string(file).unwrap().lines() {

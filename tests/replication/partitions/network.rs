@@ -80,7 +80,6 @@ impl Network {
         network
     }
 
-    /// A program that will run on a host.
     pub(super) fn command(&self, host: usize, program: &str) -> Command {
         let mut command = Command::new("nsenter");
         command.arg(format!("--net=/proc/{}/ns/net", self.holders[host].id()));

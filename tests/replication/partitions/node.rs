@@ -13,7 +13,6 @@ pub(super) struct Node {
 }
 
 impl Node {
-    /// A program on a host, with these keys.
     pub(super) fn start(
         network: &Network,
         host: usize,

@@ -1,4 +1,4 @@
-//! A mark deletes the messages from before it, once, and no others.
+//! A tombstone deletes the messages from before it, once, and no others.
 
 use minimq_protocol::internal::catalog::entries::MAX_TOMBSTONES;
 
@@ -29,7 +29,7 @@ async fn a_returning_set_deletes_only_the_old_messages() {
     b.send("T", &[], "new").await;
     assert_eq!(texts(&b, "T").await, ["new"]);
 
-    // By its time alone, this message would go with the mark.
+    // By its time alone, this message would go with the tombstone.
     done(&b, mark("T")).await;
     b.send("T", &[], "newest").await;
     let b = b.restart().await;

@@ -16,7 +16,6 @@ use tokio::net::TcpStream;
 
 use super::{TIMEOUT, records};
 
-/// A plain connection that sends and receives frames.
 pub(crate) struct Wire {
     pub(crate) stream: TcpStream,
     buffer: BytesMut,
@@ -126,7 +125,6 @@ impl Wire {
     }
 }
 
-/// The data of a consumer in heartbeats.
 #[derive(Clone, Copy)]
 pub(crate) struct Consumer<'a> {
     pub(crate) group: &'a str,
@@ -164,7 +162,6 @@ impl Consumer<'_> {
     }
 }
 
-/// A send request.
 #[derive(Clone, Copy)]
 pub(crate) struct Send<'a> {
     pub(crate) topic: &'a str,
@@ -221,7 +218,6 @@ impl<'a> Send<'a> {
     }
 }
 
-/// The body of a batch of messages with their properties.
 pub(crate) fn batch_body(messages: &[(&[u8], &str)]) -> Vec<u8> {
     let mut out = Vec::new();
     for (body, properties) in messages {
@@ -287,7 +283,6 @@ impl<'a> Pull<'a> {
     }
 }
 
-/// The answer of a pull.
 #[derive(Debug)]
 pub(crate) struct Pulled {
     pub(crate) code: i32,
@@ -328,7 +323,6 @@ impl Pulled {
     }
 }
 
-/// A header field as a number.
 pub(crate) fn number(answer: &Command, field: &str) -> i64 {
     let value = answer.ext.get(field);
     value
@@ -343,7 +337,6 @@ pub(crate) fn has_code(answer: &Command, code: i32) {
     assert_eq!(answer.code, code, "{:?}", answer.remark());
 }
 
-/// Asserts success.
 #[track_caller]
 pub(crate) fn ok(answer: &Command) {
     has_code(answer, response::SUCCESS);
