@@ -1,17 +1,15 @@
 //! The whole message store: the commit log, the consume queues, the key index, their threads, and reading.
 //!
-//! Steps of opening: [`LogStore::open`] recovers log, queues and index; then the threads start. Steps of closing: no
-//! more messages are accepted, the log is flushed, dispatcher and indexer catch up and end, queues and index are
-//! flushed, the log is closed.
+//! On closing, no more messages are accepted, the log is flushed, dispatcher and indexer catch up and end, queues and
+//! index are flushed, the log is closed.
 //!
 //! All topics share the log, so deleting a topic leaves its records there. The store removes its queues, and remembers
-//! a log offset below which the topic's records count as deleted. Later records belong to a *recreated* topic of the
-//! same name, whose queue offsets start at 0. There are two ways to delete:
+//! a log offset below which the topic's records count as deleted. There are two ways to delete:
 //!
-//! - `delete_topic_below` is the usual one. The broker has written a metadata record of the deletion to the log, which
-//!   gives every replica the same offset.
+//! - `delete_topic_below` is the usual one. The broker has written the deletion to the journal, which gives every
+//!   replica the same offset.
 //! - `delete_topic` and `clean_unused_topics` have no such record, and use the current end of the log. The former
-//!   serves a slave whose master writes no metadata records, such as RocketMQ.
+//!   serves a slave whose master has no journal, such as RocketMQ.
 //!
 //! Threads: `store-dispatch` (log → queues), `store-index` (log → index), `store-ckpt` (queues and index → disk),
 //! `store-cleaner` (old files), and those of [`LogStore`].
@@ -107,9 +105,6 @@ impl Store {
     }
 
     /// As [`Store::open`], with the given disk and clock.
-    ///
-    /// # Errors
-    /// As [`Store::open`].
     pub fn open_on(
         config: &StoreConfig,
         disk: Arc<dyn Disk>,
@@ -207,43 +202,38 @@ impl Store {
         Ok(())
     }
 
-    /// The log: appending, flushing, and the result of recovery.
     #[must_use]
     pub fn log_store(&self) -> &LogStore {
         &self.log_store
     }
 
-    /// The log, for reading.
     #[must_use]
     pub fn log(&self) -> &Arc<CommitLog> {
         self.log_store.log()
     }
 
-    /// All consume queues.
     #[must_use]
     pub fn queues(&self) -> &Arc<ConsumeQueues> {
         &self.queues
     }
 
-    /// Reads messages. May be kept as long as the store.
+    /// May be kept as long as the store.
     #[must_use]
     pub fn reader(&self) -> &Arc<Reader> {
         &self.reader
     }
 
-    /// The dispatcher, which fills the consume queues from the log.
     #[must_use]
     pub fn dispatcher(&self) -> &Arc<Dispatcher> {
         &self.dispatcher
     }
 
-    /// The indexer, which fills the key index; `None` with `messageIndexEnable=false`.
+    /// `None` with `messageIndexEnable=false`.
     #[must_use]
     pub fn indexer(&self) -> Option<&Arc<Indexer>> {
         self.indexer.as_ref()
     }
 
-    /// The cleaner, which deletes old files.
     #[must_use]
     pub fn cleaner(&self) -> &Arc<Cleaner> {
         &self.cleaner
@@ -295,21 +285,16 @@ impl Store {
         self.log_store.wait_flushed(end, waiter);
     }
 
-    /// Sets the listener for messages that became readable.
     pub fn on_dispatch(&self, listener: Option<Arc<dyn DispatchListener>>) {
         self.dispatcher.set_listener(listener);
     }
 
-    /// Sets what computes the bloom filter over consumer groups that is stored with each queue entry.
     pub fn set_filter_bits(&self, bits: Option<Arc<dyn FilterBits>>) {
         self.dispatcher.set_filter_bits(bits);
     }
 
     /// Finds messages by key: see [`Reader::query`]. Waits a short time until the index has all messages that can be
     /// consumed now.
-    ///
-    /// # Errors
-    /// When the disk fails.
     pub fn query(
         &self,
         topic: &str,
@@ -338,9 +323,6 @@ impl Store {
 
     /// Deletes the queues of a topic, whose offsets start at 0 again. Returns the number of queues. When the call has
     /// returned, they cannot come back, even after a power cut.
-    ///
-    /// # Errors
-    /// When the disk fails.
     pub fn delete_topic(&self, topic: &str) -> Result<usize, StoreError> {
         self.delete_topics(&[topic])
     }
@@ -348,15 +330,11 @@ impl Store {
     /// Whether a topic was deleted after the record at this offset was stored.
     #[must_use]
     pub fn is_deleted(&self, topic: &str, at: PhysicalOffset) -> bool {
-        // The record is deleted if everything below `at + 1` is.
         self.queues.is_deleted(topic, at.get() + 1)
     }
 
-    /// Deletes a topic's messages below the log offset `below`, which is the end of the broker's metadata record of the
-    /// deletion. Later messages stay, so a slave or a replay at startup may call this late, and more than once.
-    ///
-    /// # Errors
-    /// When the disk fails.
+    /// Deletes a topic's messages below the log offset `below`, which is the end of the deletion's journal record.
+    /// Later messages stay, so a slave or a replay at startup may call this late, and more than once.
     pub fn delete_topic_below(&self, topic: &str, below: PhysicalOffset) -> Result<(), StoreError> {
         let _one_at_a_time = self.deletion.lock();
         if below <= self.log().min_offset() || self.queues.is_deleted(topic, below.get()) {
@@ -422,8 +400,7 @@ impl Store {
     fn delete_topics(&self, topics: &[&str]) -> Result<usize, StoreError> {
         let _one_at_a_time = self.deletion.lock();
         self.begin_deletion(topics)?;
-        // Restart each topic's queue offsets at 0, and get the log offset at which that happened. Messages after that
-        // offset are new, and are not deleted.
+        // Messages after these offsets are new, and are not deleted.
         let forget = |topic: &&str| self.log_store.forget_topic(topic);
         let below: Vec<_> = topics.iter().map(forget).collect();
         // Flush before recording these log offsets. Otherwise a power cut could shorten the log, and new messages would
@@ -452,7 +429,7 @@ impl Store {
         if !self.queues.begin_deletion(topics, from.get()) {
             return Ok(());
         }
-        // Write the file `queues`, which records the deletion, together with a checkpoint. Recovery ignores that file
+        // Write the queue list, which records the deletion, together with a checkpoint. Recovery ignores the list
         // unless the checkpoint shows that the queues were flushed.
         let persisted = self.checkpointer.flush_all();
         persisted.inspect_err(|_| self.queues.cancel_deletion(topics))
@@ -460,9 +437,6 @@ impl Store {
 
     /// Deletes the queues of all topics except those in `in_use` and those that the store itself needs. Returns the
     /// deleted topics.
-    ///
-    /// # Errors
-    /// When the disk fails.
     pub fn clean_unused_topics(
         &self,
         in_use: &HashSet<String>,
@@ -477,9 +451,6 @@ impl Store {
 
     /// Deletes the files of queues whose messages are all deleted from the log. The queues keep their next offsets.
     /// Only done at the command of an administrator. Returns topic and queue id of each.
-    ///
-    /// # Errors
-    /// When the disk fails.
     pub fn clean_expired_queues(&self) -> Result<Vec<(Box<str>, i32)>, StoreError> {
         let _one_at_a_time = self.deletion.lock();
         let log_min = self.log().min_offset().get();
@@ -492,7 +463,7 @@ impl Store {
             // All dispatched messages have expired, and no newer one waits for dispatch.
             queue.physical_end() <= log_min && next == QueueOffset(queue.max_offset())
         });
-        // Once their files are gone, only the list of queues has their next offsets.
+        // Once their files are gone, only the queue list has their next offsets.
         self.flush_queues()?;
         let mut deleted = Vec::new();
         for queue in expired {
@@ -504,15 +475,11 @@ impl Store {
         Ok(deleted)
     }
 
-    /// The state of the log, and of the broker's metadata records in it, before recovery changed anything.
     pub(crate) fn pre_recovery(&self) -> &PreRecoveryState {
         &self.pre_recovery
     }
 
     /// Writes queues and index to disk, and then the checkpoint. A thread also does this regularly.
-    ///
-    /// # Errors
-    /// When the disk fails.
     pub fn flush_queues(&self) -> Result<(), StoreError> {
         self.checkpointer.flush_all()
     }
@@ -584,9 +551,6 @@ impl Drop for Store {
 
 /// For a simulated store without threads: runs the pending work of the background threads. With `checkpoint`, it also
 /// writes log, queues and index to the disk. Nothing is deleted: see [`Cleaner::round`].
-///
-/// # Errors
-/// When the disk fails.
 pub fn do_background_work(store: &Store, checkpoint: bool) -> Result<(), StoreError> {
     store.log_store.run_inline();
     store.dispatcher.run_inline();

@@ -17,7 +17,6 @@ pub(crate) type StoreTimeOf<'a> = dyn FnMut(i64, i32) -> Option<i64> + 'a;
 
 impl ConsumeQueue {
     /// The queue offset for `timestamp`. For an empty queue, its minimum offset, or 0 if it never had an entry.
-    /// `log_min` is the first offset of the commit log.
     pub(crate) fn offset_by_time(
         &self,
         timestamp: i64,
@@ -57,11 +56,9 @@ impl ConsumeQueue {
     }
 }
 
-/// Result of reading one entry.
 enum Probe {
-    /// Stored at this time.
     StoredAt(i64),
-    /// The record was deleted, or the entry is a filler: a placeholder that points to no record.
+    /// The record was deleted, or the entry is a filler.
     Gone,
     /// The record should exist but cannot be read.
     Unreadable,

@@ -1,11 +1,10 @@
-//! The methods of a consume queue that deal with damaged or lost entries. An *entry* maps a queue offset to a record in
-//! the commit log. A *filler* is an entry that occupies a queue offset without a message.
+//! The methods of a consume queue that deal with damaged or lost entries.
 //!
 //! While the store runs, `read::rebuild` repairs wrong entries. It notes the queue's `generation`, computes the correct
 //! entries from the log, compares them with `stored_entries`, and writes them with `replace`.
 //!
-//! Lost entries are detected with the *queue list* (the file `queues`), in which each checkpoint records every queue's
-//! `extent`. At startup, recovery compares the queue's files with that extent:
+//! Lost entries are detected with the queue list, in which each checkpoint records every queue's `extent`. At startup,
+//! recovery compares the queue's files with that extent:
 //!
 //! 1. `confirm_end` and `has_lost_first_entries` detect entries that are missing at either end. Such a queue is rebuilt
 //!    from the log.
@@ -20,7 +19,6 @@ use super::{Blocking, ReadError};
 use crate::dispatch_record::DispatchRecord;
 use crate::error::StoreError;
 
-/// Where the entries of a queue end.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct QueueEnd {
     /// The queue offset after the last entry.
@@ -58,7 +56,7 @@ impl ConsumeQueue {
         Ok(all)
     }
 
-    /// Whether retention has deleted the record of an entry. The log starts at `log_min`.
+    /// Whether retention has deleted the record of an entry.
     pub(crate) fn has_expired(&self, queue_offset: i64, entry: &QueueEntry, log_min: i64) -> bool {
         // Retention raises the queue's minimum offset only some time after it has deleted a log file. Until then,
         // expired entries are those that point between the previous log start and `log_min`.
@@ -69,8 +67,7 @@ impl ConsumeQueue {
 
     /// Widens the queue's bounds to include an intact record that was found in the log, so that its wrong entry can be
     /// rebuilt. The wrong entry may have narrowed them in two ways: if it looked expired, the minimum offset has moved
-    /// past it; if it was a filler at the queue's end, `physical_end` (the log offset after the queue's last record)
-    /// stops short of the record.
+    /// past it; if it was a filler at the queue's end, `physical_end` stops short of the record.
     pub(crate) fn extend_to_record(
         &self,
         queue_offset: i64,
@@ -85,7 +82,6 @@ impl ConsumeQueue {
         Ok(())
     }
 
-    /// A counter that changes when the queue is truncated or reset, after which its offsets may go to other messages.
     /// Corrections that were computed under an older generation must not be written.
     pub(crate) fn generation(&self) -> u64 {
         self.writer.lock().generation
@@ -108,7 +104,7 @@ impl ConsumeQueue {
         self.files.delete_if_unreadable(first * ENTRY_BYTES)?;
         self.write_pending(&mut writer)?;
         self.files.write(first * ENTRY_BYTES, &bytes)?;
-        // Drop the in-memory copy of the last entries, which may be outdated now.
+        // The entries in memory may be outdated now.
         self.clear_tail(&writer);
         drop(writer);
         self.files.sync(first * ENTRY_BYTES, end * ENTRY_BYTES)?;
@@ -145,7 +141,7 @@ impl ConsumeQueue {
     }
 
     /// Used in recovery. Whether the queue now starts later than `listed_first`, the start in the queue list, although
-    /// the missing messages may still be in the log, which starts at `log_min`.
+    /// the missing messages may still be in the log.
     pub(super) fn has_lost_first_entries(
         &self,
         listed_first: i64,
@@ -159,10 +155,10 @@ impl ConsumeQueue {
         Ok(first > listed_first && self.entry(first)?.is_some_and(may_follow_retained_message))
     }
 
-    /// Used at the end of recovery, if the queue's last messages may have been lost in a damaged range of the log. If
-    /// new messages reused their offsets, consumers that are already past them would skip those messages. So this adds
-    /// filler up to the end that the queue's files had before the restart, or up to `listed_next`, the end in the queue
-    /// list, if that is higher.
+    /// Used at the end of recovery, if the queue's last messages may have been lost in a damaged range of the log. Adds
+    /// fillers up to the end that the queue's files had before the restart, or up to `listed_next`, the end in the
+    /// queue list, if that is higher. If new messages reused these offsets, consumers that are already past them would
+    /// skip those messages.
     pub(super) fn restore_end(&self, listed_next: i64) -> Result<(), StoreError> {
         let mut writer = self.writer.lock();
         let next = writer.next_before_restart.max(listed_next);

@@ -1,9 +1,8 @@
 //! Keeps recovery from bringing deleted topics back. Deleting a topic removes its consume queues, but its records stay
-//! in the commit log. Recovery *dispatches* records from that log (gives each an entry in its consume queue), so it
-//! must know which ones to skip. There are two sources:
+//! in the commit log, so recovery must know which ones to skip. There are two sources:
 //!
-//! 1. Recorded deletions. The *queue list* (the file `queues`) names the existing queues, and each deleted topic with
-//!    the log offset of its deletion.
+//! 1. Recorded deletions. The queue list names the existing queues, and each deleted topic with the log offset of its
+//!    deletion.
 //! 2. Inferred deletions. The store may also have been used by a RocketMQ 4.9.8 broker, which records none. If a record
 //!    was once dispatched and its queue no longer exists, the queue must have been deleted.
 //!
@@ -18,13 +17,11 @@ use minimq_protocol::message::RecordRef;
 use super::queue_list::{DeletedTopics, QueueList, TopicsToRebuild};
 use crate::checkpoint::CheckpointContent;
 
-/// Ids of the queues of each topic.
 pub(crate) type QueueIdsByTopic = HashMap<Box<str>, HashSet<i32>>;
 
-/// The known topic deletions. The default has none, and ignores no record.
+/// The default ignores no record.
 #[derive(Debug, Default)]
 pub(crate) struct Deletions {
-    /// Deleted topics, and the log offsets below which their messages are ignored.
     deleted: DeletedTopics,
     /// Deleted topics for which recovery cannot tell which queue entries predate the deletion, as after a crash during
     /// it. Their queues are removed and rebuilt from the whole log, so a missing queue proves nothing.
@@ -60,7 +57,7 @@ impl Deletions {
         on_disk: QueueIdsByTopic,
     ) -> Self {
         let mut known = on_disk;
-        // A lost queue is listed but has no files. It is to be rebuilt, not treated as deleted.
+        // A lost queue is to be rebuilt, not treated as deleted.
         for lost in queue_list.lost() {
             let queues = known.entry(lost.topic.as_str().into()).or_default();
             queues.insert(lost.queue_id);

@@ -1,27 +1,18 @@
 //! An entry of a consume queue: 20 bytes that refer to a record in the commit log (`ConsumeQueue` of RocketMQ 4.9.8).
-//!
-//! A *filler* is a placeholder entry at the queue offset of a message that this store does not have. An *extension
-//! unit* holds additional filter data for an entry, in a separate file (see the sibling module `ext`).
 
-/// Bytes of one entry.
 pub const ENTRY_LEN: usize = 20;
 
-/// The value of `size` that marks a filler entry.
 pub const FILLER_SIZE: i32 = i32::MAX;
 
-/// A reference from a queue to a record in the commit log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct QueueEntry {
-    /// Offset of the record's first byte in the commit log.
     pub physical_offset: i64,
     /// Length of the record; [`FILLER_SIZE`] for filler; 0 if the entry is not written yet.
     pub size: i32,
-    /// Hash of the tags, the delivery time of a delayed message, or the address of an extension unit.
     pub tags_code: i64,
 }
 
 impl QueueEntry {
-    /// An entry that refers to no message.
     pub const FILLER: Self = Self {
         physical_offset: 0,
         size: FILLER_SIZE,
@@ -37,7 +28,6 @@ impl QueueEntry {
         bytes
     }
 
-    /// Reads the bytes on disk.
     pub fn decode(bytes: &[u8; ENTRY_LEN]) -> Self {
         let [a, b, c, d, e, f, g, h, i, j, k, l, rest @ ..] = *bytes;
         Self {
@@ -47,7 +37,6 @@ impl QueueEntry {
         }
     }
 
-    /// Whether this entry replaces a message that the store does not have.
     pub fn is_filler(&self) -> bool {
         self.physical_offset == 0 && self.size == FILLER_SIZE
     }

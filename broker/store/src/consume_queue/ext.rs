@@ -1,7 +1,5 @@
-//! The extension files of a consume queue (`ConsumeQueueExt` of RocketMQ 4.9.8), which hold variable-length *units* of
-//! filter data. The tag field of a queue entry normally has the tags code: a hash of the message's tags, or a delayed
-//! message's delivery time. It can instead have the *address* of a unit: the unit's byte offset with the highest bit
-//! set.
+//! The extension files of a consume queue (`ConsumeQueueExt` of RocketMQ 4.9.8), which hold units of variable length. A
+//! unit's *address* is its byte offset with the highest bit set.
 //!
 //! A unit consists of its size (2 bytes), the real tags code (8), the store time (8), the length of the bit map (2),
 //! and the bit map: a bloom filter of the consumer groups whose filters match the message.
@@ -22,27 +20,22 @@ const END_ROOM: i64 = 4;
 /// Written where the rest of a file is unused.
 const END_MARK: [u8; 2] = [0xff, 0xff];
 
-/// Whether a tag field is the address of a unit.
 pub fn is_address(tags_code: i64) -> bool {
     tags_code <= MAX_ADDRESS
 }
 
-/// The address in an entry: the byte offset with the highest bit set.
 fn address_of(position: i64) -> i64 {
     position.wrapping_add(i64::MIN)
 }
 
-/// The byte offset of an address.
 pub(crate) fn position_of(address: i64) -> i64 {
     address.wrapping_sub(i64::MIN)
 }
 
-/// The extra data of one queue entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExtUnit {
     /// Hash of the tags, or the delivery time of a delayed message.
     pub tags_code: i64,
-    /// The message's store time.
     pub store_timestamp: i64,
     /// The bloom filter; empty if it was not computed.
     pub bit_map: Vec<u8>,
@@ -65,7 +58,6 @@ impl ExtUnit {
         Some(size as usize)
     }
 
-    /// Reads a unit at the start of `bytes`.
     fn decode(bytes: &[u8]) -> Option<Self> {
         let size = unit_size(bytes)?;
         let head: &[u8; UNIT_HEADER_LEN] = bytes.first_chunk()?;
@@ -90,7 +82,7 @@ fn unit_size(bytes: &[u8]) -> Option<usize> {
     usize::try_from(size).ok().filter(|s| *s >= UNIT_HEADER_LEN)
 }
 
-/// Buffers new units, and tracks the position of the next one. Only the writer of the queue uses it.
+/// Buffers new units. Only the writer of the queue uses it.
 #[derive(Debug, Default)]
 pub(crate) struct ExtWriter {
     /// Byte offset of the first pending byte.
@@ -99,7 +91,6 @@ pub(crate) struct ExtWriter {
 }
 
 impl ExtWriter {
-    /// A writer that continues at `position`.
     pub(crate) fn at(position: i64) -> Self {
         Self {
             written: position,
@@ -139,7 +130,6 @@ impl ExtWriter {
         Some(address)
     }
 
-    /// Writes the units that were added.
     pub(crate) fn write_out(&mut self, files: &Segments) -> Result<(), StoreError> {
         if self.pending.is_empty() {
             return Ok(());
@@ -163,7 +153,7 @@ impl ExtWriter {
     }
 }
 
-/// Reads the unit at `address`; `None` if there is none there.
+/// `None` if there is no unit at `address`.
 pub(crate) fn read(
     files: &Segments,
     address: i64,
@@ -187,7 +177,6 @@ pub(crate) fn read(
     Ok(ExtUnit::decode(&bytes))
 }
 
-/// End of the unit at `address`, if there is a unit.
 pub(crate) fn end_of_unit(files: &Segments, address: i64) -> Result<Option<i64>, StoreError> {
     let position = position_of(address);
     let unit = read(files, address, Blocking::Allowed).map_err(ReadError::into_store_error)?;

@@ -21,7 +21,6 @@ impl ConsumeQueue {
             self.low_watermark
                 .fetch_max(low_watermark, Ordering::Relaxed);
             if writer.physical_end <= low_watermark {
-                // Even the queue's last record ends at or below the watermark, so hide all entries.
                 self.hidden_below
                     .fetch_max(self.max_offset(), Ordering::AcqRel);
                 return Ok(());
@@ -72,9 +71,8 @@ impl ConsumeQueue {
 
     /// Finds the first valid entry in `queue_offsets`, and returns its (queue offset, commit log offset).
     ///
-    /// Skips fillers, which are placeholders for messages that the store does not have. Also skips a damaged entry that
-    /// is out of order with its predecessor: its log offset is too low, so the binary search would wrongly hide the
-    /// messages before it.
+    /// Skips fillers, and a damaged entry that is out of order with its predecessor: its log offset is too low, so the
+    /// binary search would wrongly hide the messages before it.
     fn first_message_in(
         &self,
         queue_offsets: Range<i64>,

@@ -1,24 +1,14 @@
 //! Consume queues: for each queue of a topic, entries of 20 bytes that refer to records in the commit log
 //! (`ConsumeQueue` of RocketMQ 4.9.8), and their extensions. They can be built again from the log.
 //!
-//! | module | what |
-//! |---|---|
-//! | [`entry`] | the format of an entry |
-//! | [`queue`] | adds, reads and flushes the entries of one queue |
-//! | `trim` | recovers and truncates a queue, and deletes its expired files |
-//! | `correct` | replaces damaged entries, and detects lost ones at startup |
-//! | `by_time` | searches a queue by store time |
-//! | `low_watermark` | hides the entries below a log offset |
-//! | `usage` | estimates how many bytes a queue's records take in the log |
-//! | [`ext`] | optional extra data of entries, for filtering |
-//! | [`table`] | all queues of a store |
-//! | `queue_list` | the file that lists queues and deleted topics, to detect lost queues |
-//! | `deletions` | which records recovery ignores because their topic was deleted |
-//! | `parallel` | spreads a step of recovery over several threads |
-//! | `segments` | a byte sequence stored in files of equal length |
+//! # Terms
 //!
-//! Outside this module, `dispatch` writes the entries, `read` finds messages for consumers, and `retention` decides
-//! what to delete.
+//! - An *entry* maps a queue offset to a record in the log. `log_min` is the offset at which the log starts.
+//! - The *queue list* is the file `queues`, which records the existing queues and the deleted topics. A listed queue
+//!   whose files are missing or unusable is *lost*, and is rebuilt from the log.
+//! - A topic is deleted *below* a log offset. Earlier records belong to the deleted topic, and later ones to a
+//!   *recreated* topic of the same name.
+//! - A queue's *generation* changes when it is truncated or reset, after which its offsets may go to other messages.
 
 use std::path::PathBuf;
 
@@ -52,20 +42,17 @@ pub use table::ConsumeQueues;
 /// Whether a read may wait for the disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Blocking {
-    /// The read may wait.
     Allowed,
     /// The read must not wait, because the caller's thread serves connections. It returns [`ReadError::WouldBlock`]
     /// instead.
     Refused,
 }
 
-/// Why a read failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     /// The bytes are not in memory. Try again with [`Blocking::Allowed`] on a thread that may wait.
     #[error("the bytes are not in memory")]
     WouldBlock,
-    /// The disk failed.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
@@ -80,7 +67,6 @@ impl ReadError {
     }
 }
 
-/// The folders of queues and the lengths of their files.
 #[derive(Debug, Clone)]
 pub(crate) struct QueueSettings {
     folder: PathBuf,
@@ -88,7 +74,6 @@ pub(crate) struct QueueSettings {
     ext: Option<ExtSettings>,
 }
 
-/// The same for the optional extension files, which hold filter data.
 #[derive(Debug, Clone)]
 struct ExtSettings {
     folder: PathBuf,

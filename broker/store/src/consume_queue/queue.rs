@@ -1,6 +1,4 @@
-//! A consume queue: the index of one queue of a topic. Each fixed-size entry maps a queue offset to a record in the
-//! commit log; offsets in that log are also called *physical* offsets. Entries are kept in files, and the newest also
-//! in memory.
+//! One consume queue. Its entries are kept in files, and the newest also in memory.
 //!
 //! A new entry can be read at once, because it is in memory, in the `tail`. It is written to its file together with
 //! others, when there are enough of them or when the store is flushed. With thousands of queues, one write for each
@@ -9,12 +7,6 @@
 //! Only the owner of the lock `writer` writes, and it keeps the lock while it writes files. `tail` is only locked to
 //! copy memory, because a file write can wait 10 to 80 ms for the file system while the log is flushed. Lock `writer`
 //! before `tail`.
-//!
-//! A *filler* is an entry that occupies a queue offset without a message. An *extension unit* holds optional filter
-//! data of an entry.
-//!
-//! The sibling module `trim` has recovery, truncation and cleaning, `by_time` the search by time, and `table` the list
-//! of all queues.
 
 use std::ops::Range;
 use std::path::Path;
@@ -43,19 +35,16 @@ pub(super) const TAIL_ENTRIES: usize = 64;
 /// When this many entries are not written, the next one causes a write.
 const WRITE_BATCH_ENTRIES: i64 = 64;
 
-/// How many filler entries are written together.
 const FILLER_BATCH_ENTRIES: i64 = 4096;
 
 /// The largest gap in queue offsets that is padded with filler entries. A record that would need a larger gap is
 /// considered damaged.
 pub(super) const MAX_GAP: i64 = 1 << 24;
 
-/// Result of adding a record to a queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Pushed {
     /// The entry was added and can be read.
     Added,
-    /// The queue already has this entry.
     Present,
     /// An older record has this queue offset, so the new one gets no entry.
     NumberTaken,
@@ -75,7 +64,6 @@ pub(crate) enum WhenFull {
     KeepInMemory,
 }
 
-/// One queue of one topic.
 #[derive(Debug)]
 pub struct ConsumeQueue {
     topic: Box<str>,
@@ -120,16 +108,14 @@ pub(super) struct Writer {
     pub(super) ext: ExtWriter,
     /// Record sizes of the entries that recovery has scanned, and of those added since.
     pub(super) sizes: RecordSizes,
-    /// The state of the files as recovery found it: where the entries end, and whether stale bytes follow. Kept until
-    /// the queue is truncated.
+    /// The state of the files as recovery found it. Kept until the queue is truncated.
     pub(super) on_disk: OnDisk,
     /// The entry at the minimum offset, from loading until the first call of `raise_min`.
     pub(super) first_entry: Option<QueueEntry>,
     /// Whether an entry was added since the last call of `ConsumeQueue::release_idle_memory`.
     recently_used: bool,
     pub(super) deleted: bool,
-    /// Incremented whenever the queue is truncated or reset, after which queue offsets may be reused. Lets an operation
-    /// that has released the lock, such as a flush, detect that its result is stale.
+    /// Lets an operation that has released the lock, such as a flush, detect that its result is stale.
     pub(super) generation: u64,
 }
 
@@ -142,7 +128,7 @@ struct Tail {
 }
 
 impl ConsumeQueue {
-    /// An empty queue. Does not access the disk.
+    /// Does not access the disk.
     pub(super) fn new(
         topic: &str,
         queue_id: i32,
@@ -180,12 +166,10 @@ impl ConsumeQueue {
         }
     }
 
-    /// The topic's name.
     pub fn topic(&self) -> &str {
         &self.topic
     }
 
-    /// The queue's number within its topic.
     pub fn queue_id(&self) -> i32 {
         self.queue_id
     }
@@ -217,12 +201,11 @@ impl ConsumeQueue {
     /// for the extension unit; it is empty if it was not computed.
     ///
     /// # Errors
-    /// When entries that were pushed before cannot be written; this one was not added then.
+    /// When entries that were pushed before cannot be written. This one is not added then.
     pub fn push(&self, record: &DispatchRecord<'_>, bit_map: &[u8]) -> Result<Pushed, StoreError> {
         self.push_with(record, bit_map, WhenFull::Fail)
     }
 
-    /// As [`Self::push`], with a choice for a full disk.
     pub(crate) fn push_with(
         &self,
         record: &DispatchRecord<'_>,
@@ -246,8 +229,7 @@ impl ConsumeQueue {
         if queue_offset == 0 && !writer.empty {
             self.reset(&mut writer)?;
         }
-        // The record's queue offset lies before the queue's end. Rewinding to it fails if a message already has this or
-        // a later offset.
+        // Rewinding fails if a message already has this or a later offset.
         if queue_offset < writer.next && !self.try_rewind_to(&mut writer, queue_offset)? {
             return Ok(Pushed::NumberTaken);
         }
@@ -281,8 +263,7 @@ impl ConsumeQueue {
         self.max.fetch_max(writer.next, Ordering::AcqRel);
     }
 
-    /// Whether the record's offsets and size are possible: the gap before it is at most `MAX_GAP`, and the byte address
-    /// of its entry does not overflow.
+    /// The gap before the record must be at most `MAX_GAP`, and the byte address of its entry must not overflow.
     fn is_plausible(&self, writer: &Writer, record: &DispatchRecord<'_>) -> bool {
         let queue_offset = record.queue_offset.get();
         let is_gap_allowed = writer.empty || queue_offset.saturating_sub(writer.next) <= MAX_GAP;
@@ -314,8 +295,6 @@ impl ConsumeQueue {
         QueueEntry {
             physical_offset: record.physical_offset.get(),
             size: record.size,
-            // If the entry has an extension unit, the tag field holds the unit's address, and the unit holds the tags
-            // code.
             tags_code: ext_address.unwrap_or(tags_code),
         }
     }
@@ -379,13 +358,13 @@ impl ConsumeQueue {
         }
     }
 
-    /// Whether the queue has no entry. Its next offset is then persisted only in the store's file `queues`.
+    /// Whether the queue has no entry. Its next offset is then persisted only in the queue list.
     pub(super) fn is_empty(&self) -> bool {
         self.writer.lock().empty
     }
 
-    /// Deletes the files if the log, which starts at `log_min`, has none of their messages. The queue keeps its next
-    /// offset. Returns whether the files were deleted.
+    /// Deletes the files if the log has none of their messages. The queue keeps its next offset. Returns whether the
+    /// files were deleted.
     pub(crate) fn delete_expired_files(&self, log_min: i64) -> Result<bool, StoreError> {
         // Delete the older files first, oldest first, so that an interruption leaves no gap between files.
         self.clean(log_min)?;
@@ -437,10 +416,7 @@ impl ConsumeQueue {
         Ok(())
     }
 
-    /// Writes the entries that are only in memory.
-    ///
-    /// # Errors
-    /// When the disk fails or is full; the entries stay in memory.
+    /// Writes the entries that are only in memory. After an error they stay there.
     pub fn write_out(&self) -> Result<(), StoreError> {
         self.write_pending(&mut self.writer.lock())
     }
@@ -464,14 +440,13 @@ impl ConsumeQueue {
         }
     }
 
-    /// Called when the queue is loaded, with the last entries of its files, which end at the queue offset `end`.
+    /// `bytes` are the last entries of the queue's files, which end at the queue offset `end`.
     pub(super) fn load_tail(&self, writer: &mut Writer, end: i64, bytes: Vec<u8>) {
         (writer.next, writer.written) = (end, end);
         let from = end - (bytes.len() / ENTRY_LEN) as i64;
         *self.tail.lock() = Tail { from, bytes };
     }
 
-    /// The queue offset of the oldest entry in memory.
     pub(super) fn in_memory_from(&self) -> i64 {
         self.tail.lock().from
     }
@@ -554,8 +529,6 @@ impl ConsumeQueue {
         let end = (from - from % per_file + per_file)
             .min(max)
             .min(from.saturating_add(count as i64));
-        // Serve the range from memory if possible. Otherwise read its older part from the file, and add the rest from
-        // memory.
         let in_memory_from = {
             let tail = self.tail.lock();
             if tail.try_copy(from, end, out) {
@@ -574,7 +547,7 @@ impl ConsumeQueue {
         Ok(())
     }
 
-    /// Returns one entry. May read from disk.
+    /// May read from disk.
     pub fn entry(&self, queue_offset: i64) -> Result<Option<QueueEntry>, StoreError> {
         let mut bytes = Vec::with_capacity(ENTRY_LEN);
         self.read(queue_offset, 1, &mut bytes, Blocking::Allowed)
@@ -583,9 +556,6 @@ impl ConsumeQueue {
     }
 
     /// The extension unit of an entry. `None` if its tag field refers to none, or if the unit cannot be read.
-    ///
-    /// # Errors
-    /// As [`Self::read`].
     pub fn ext_unit(
         &self,
         tags_code: i64,
@@ -602,20 +572,15 @@ impl ConsumeQueue {
         }
     }
 
-    /// Entries in one file.
     pub fn entries_per_file(&self) -> i64 {
         self.files.file_len() / ENTRY_BYTES
     }
 
-    /// Whether a flush is due: at least `min_entries` entries are unsynced.
     pub fn has_unflushed(&self, min_entries: i64) -> bool {
         self.max_offset() - self.flushed.load(Ordering::Acquire) >= min_entries.max(1)
     }
 
     /// Writes and syncs all entries and their extension units.
-    ///
-    /// # Errors
-    /// When the disk fails.
     pub fn flush(&self) -> Result<(), StoreError> {
         let written = self.write_for_flush()?;
         let (flushed, max) = (self.flushed.load(Ordering::Acquire), written.end.next);
@@ -726,12 +691,10 @@ impl ConsumeQueue {
     }
 }
 
-/// The entries that a flush writes.
+/// The end of the entries that a flush has written, and the queue's generation at that time.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct FlushPoint {
-    /// The end of the written entries.
     end: QueueEnd,
-    /// The queue's generation when they were written.
     generation: u64,
 }
 

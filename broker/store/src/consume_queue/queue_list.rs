@@ -2,8 +2,7 @@
 //! recovery can detect missing ones, and the deleted topics, so that recovery does not revive them from the commit log.
 //! RocketMQ ignores the file.
 //!
-//! A broker may also record deletions in its *journal*, the metadata records in the commit log. Such a deletion is
-//! undone if its record is truncated from the log.
+//! A deletion that the journal records is undone if its record is truncated from the log.
 //!
 //! The lines have tab-separated fields:
 //!
@@ -19,8 +18,7 @@
 //! * `sum CHECKSUM`: if the checksum is wrong, the deletions are taken from the journal. Without a journal the file is
 //!   used anyway, because deleted topics would otherwise reappear.
 //!
-//! A listed queue without files is *lost*. Its entries are rebuilt from the commit log, and its offsets continue at
-//! `NEXT_OFFSET` even if the log has none of its messages.
+//! The offsets of a lost queue continue at `NEXT_OFFSET`, even if the log has none of its messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -35,20 +33,15 @@ use crate::error::StoreError;
 use crate::io::Disk;
 use crate::small_file::{ChecksumStatus, read_text, replace_file, split_checksum, with_checksum};
 
-/// Second field in the line of a deleted topic.
 const DELETED: &str = "deleted";
-/// Second field in the line of a topic whose deletion has started.
 const DELETING: &str = "deleting";
 
-/// Fourth field in the line of a queue whose messages have all expired.
 const EMPTY: &str = "empty";
 
-/// A queue without files.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct LostQueue {
     pub(super) topic: String,
     pub(super) queue_id: i32,
-    /// Offset of the next message.
     pub(super) next_offset: i64,
     /// Whether the log is known to have none of its messages.
     pub(super) has_expired: bool,
@@ -65,7 +58,7 @@ pub(super) struct ListedQueue {
 /// For each deleted topic, the log offset below which its messages are deleted.
 pub(super) type DeletedTopics = BTreeMap<Box<str>, i64>;
 
-/// The file and its content. Recovery uses it in this order:
+/// Recovery uses the list in this order:
 ///
 /// 1. Before the log is scanned: `read` and `complete_interrupted_deletions`, then `should_remove` for each queue on
 ///    disk. `needs_rebuild` then says whether the whole log must be scanned.
@@ -164,7 +157,6 @@ impl QueueList {
         self.lacks_deletions = true;
     }
 
-    /// Loads the lines of the file, see [`QueueList::read`].
     pub(super) fn load_text(&mut self, text: &str, has_entries: impl Fn(&str, i32) -> bool) {
         for line in text.lines() {
             match parse(line) {
@@ -279,7 +271,6 @@ impl QueueList {
         self.deleting.insert(topic.into(), from);
     }
 
-    /// Cancels a deletion that has started.
     pub(super) fn cancel_deletion(&mut self, topic: &str) {
         self.deleting.remove(topic);
     }
@@ -288,7 +279,7 @@ impl QueueList {
         self.deleting.contains_key(topic)
     }
 
-    /// Called at start. Completes deletions that had started, and marks the queues of these topics to be built again.
+    /// Completes deletions that had started, and marks the queues of these topics to be built again.
     pub(super) fn complete_interrupted_deletions(&mut self) {
         for (topic, from) in std::mem::take(&mut self.deleting) {
             self.lost.retain(|lost| *lost.topic != *topic);
@@ -302,9 +293,8 @@ impl QueueList {
     /// Called in recovery. Returns whether to remove a queue, because its topic was deleted or is to be rebuilt. Also
     /// marks the topic for a rebuild if it is unclear whether the queue predates the deletion.
     pub(super) fn should_remove(&mut self, queue: &ConsumeQueue, was_clean_shutdown: bool) -> bool {
-        // A queue is matched to the deleted or the recreated topic by the log offset of its last record. Filler entries
-        // (placeholders for queue offsets) have no log offset. So after a crash, a queue with only filler cannot be
-        // matched, and is rebuilt.
+        // A queue is matched to the deleted or the recreated topic by the log offset of its last record. Fillers have
+        // no log offset. So after a crash, a queue with only filler cannot be matched, and is rebuilt.
         let has_only_filler =
             !was_clean_shutdown && queue.max_offset() > 0 && queue.physical_end() == 0;
         if has_only_filler && self.deleted.read().contains_key(queue.topic()) {
@@ -379,7 +369,7 @@ impl QueueList {
             .then(|| format!("{topic}\t{id}\t{next_offset}\t{EMPTY}\n"))
     }
 
-    /// Writes `queues` and the deleted topics, unless the file already has this content.
+    /// Leaves the file alone if it already has this content.
     pub(super) fn write(
         &mut self,
         disk: &dyn Disk,
@@ -409,7 +399,6 @@ impl QueueList {
     }
 }
 
-/// The meaning of a line.
 #[derive(Debug, PartialEq, Eq)]
 enum ListLine {
     Queue {

@@ -1,8 +1,8 @@
 //! A sequence of bytes divided into files of equal length (`MappedFileQueue` of RocketMQ 4.9.8). An *address* is an
 //! offset in the whole sequence. Each file is named after its *start*, the address of its first byte.
 //!
-//! Consume queues and their extension files (extra filter data) are stored this way. Files are created sparse with
-//! their full length, and opened through the store's cache of open files.
+//! Consume queues and their extension files are stored this way. Files are created sparse with their full length, and
+//! opened through the store's cache of open files.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -17,12 +17,11 @@ use crate::error::StoreError;
 use crate::io::open_files::{FileId, OpenFiles};
 use crate::io::{Disk, DiskFile};
 
-/// Name of the file that begins at `start`.
 pub(crate) fn file_name(start: i64) -> String {
     format!("{start:020}")
 }
 
-/// The disk and the cache of open files, which all `Segments` of a store share.
+/// Shared by all `Segments` of a store.
 #[derive(Debug)]
 pub(crate) struct SegmentIo {
     pub(crate) disk: Arc<dyn Disk>,
@@ -91,7 +90,6 @@ impl Segments {
         self.file_len
     }
 
-    /// The start of the file that contains `address`.
     pub(crate) fn start_of(&self, address: i64) -> i64 {
         address - address % self.file_len
     }
@@ -117,7 +115,6 @@ impl Segments {
             .collect())
     }
 
-    /// The start addresses and lengths of all files.
     fn list_with_lengths(&self) -> Result<Vec<(i64, u64)>, StoreError> {
         let entries = self
             .shared
@@ -181,7 +178,7 @@ impl Segments {
         file
     }
 
-    /// Opens the file that starts at `start`. `None` if it does not exist.
+    /// `None` if the file does not exist.
     fn open(&self, start: i64) -> Result<Option<Arc<dyn DiskFile>>, StoreError> {
         if let Some(file) = self.shared.open_files.get(self.id(start)) {
             return Ok(Some(file));
@@ -219,7 +216,7 @@ impl Segments {
         ))
     }
 
-    /// Writes `bytes` at `address`. Creates missing files and continues in the next file if necessary.
+    /// Creates missing files, and continues in the next file if necessary.
     pub(crate) fn write(&self, mut address: i64, mut bytes: &[u8]) -> Result<(), StoreError> {
         while !bytes.is_empty() {
             let start = self.start_of(address);
@@ -317,7 +314,6 @@ impl Segments {
         Ok(start + hole.map_or(self.file_len, |hole| hole as i64))
     }
 
-    /// Starts the writeback of the file that contains `address`.
     pub(crate) fn start_writeback(&self, address: i64) -> Result<(), StoreError> {
         if let Some(file) = self.open(self.start_of(address))? {
             file.start_writeback();
@@ -341,7 +337,7 @@ impl Segments {
             .map_err(|e| self.error("erase the end of", first, e))
     }
 
-    /// Deletes the file that starts at `start`. Readers that have opened it can continue.
+    /// Readers that have opened the file can continue.
     pub(crate) fn delete(&self, start: i64) -> Result<(), StoreError> {
         let mut opened = self.opened.lock();
         opened.remove(&start);
@@ -361,7 +357,7 @@ impl Segments {
         Ok(())
     }
 
-    /// Deletes all files and the folder.
+    /// Deletes the folder too.
     pub(crate) fn delete_all(&self) -> Result<(), StoreError> {
         for start in self.list()? {
             self.delete(start)?;
@@ -414,7 +410,7 @@ fn is_data_loss(error: &ReadError) -> bool {
     )
 }
 
-/// Fills `buffer`. With `Blocking::Refused`, reads only from the page cache.
+/// With `Blocking::Refused`, reads only from the page cache.
 fn read_fully(
     file: &dyn DiskFile,
     buffer: &mut [u8],

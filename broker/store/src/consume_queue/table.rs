@@ -1,18 +1,10 @@
 //! All consume queues of a store, by topic and queue id: their recovery and flushing, and the deletion of topics.
 //!
-//! The *queue list* is the file `queues`. It records which queues exist and which topics were deleted, so that recovery
-//! can rebuild lost queues from the commit log without bringing deleted ones back.
-//! The method `read_catalogue` reads that file.
-//!
-//! The *journal* is the broker's metadata changes, kept as records in the commit log. A topic is deleted *below* a log
-//! offset: records before that offset belong to the deleted topic, and later ones to a new topic of the same name. A
-//! `physical` offset is a commit log offset.
-//!
 //! Recovery calls these methods in order:
 //!
 //! 1. `load` opens the queues that have files.
-//! 2. `read_catalogue` and `discard_queues_with_lost_start` compare them with the queue list. A queue whose files are
-//!    missing or unusable is *lost*, and `lacks_any` then asks for a replay of the whole log.
+//! 2. `read_catalogue` and `discard_queues_with_lost_start` compare them with the queue list. If a queue is lost,
+//!    `lacks_any` then asks for a replay of the whole log.
 //! 3. `rewind` moves the queues back to where the replay of the log begins.
 //! 4. After the replay, a replicated store calls `undo_deletions`, in case the log has lost the record of a deletion.
 //! 5. `truncate` removes the entries beyond the log's end.
@@ -22,8 +14,6 @@
 //! restart replays that record. Without such a record, only the queue list can tell recovery: the store calls
 //! `begin_deletion`, persists the list (or calls `cancel_deletion` if that fails), restarts the topic's queue offsets
 //! at 0, and calls `delete_topics`.
-//!
-//! Not here: what happens inside one queue (`queue`).
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -60,7 +50,6 @@ pub(super) const WRITEBACK_BATCH_QUEUES: usize = 128;
 /// commit log waits behind those writes too. A smaller batch would wait more often for other programs' dirty pages.
 pub(super) const SYNC_BATCH_QUEUES: usize = 32 * WRITEBACK_BATCH_QUEUES;
 
-/// The queues of one topic.
 type Queues = BTreeMap<i32, Arc<ConsumeQueue>>;
 
 /// All queues, including those that are not on disk yet.
@@ -69,7 +58,7 @@ pub struct ConsumeQueues {
     settings: QueueSettings,
     segment_io: Arc<SegmentIo>,
     topics: DashMap<Box<str>, Queues>,
-    /// The log offset below which a topic's messages are hidden.
+    /// By topic.
     low_watermarks: DashMap<Box<str>, i64>,
     queue_list: Mutex<QueueList>,
     deleted: Arc<RwLock<DeletedTopics>>,
@@ -78,7 +67,7 @@ pub struct ConsumeQueues {
 }
 
 impl ConsumeQueues {
-    /// A table without queues. Does not access the disk.
+    /// Does not access the disk.
     pub fn new(config: &StoreConfig, disk: Arc<dyn Disk>) -> Self {
         let segment_io = Arc::new(SegmentIo::new(disk));
         let queue_list = QueueList::new(&config.store_path_root_dir);
@@ -118,7 +107,6 @@ impl ConsumeQueues {
                     tracing::warn!(folder = %path.display(), name, "not a queue number, left alone");
                     continue;
                 };
-                // If the queue's files are unusable, `recover` discards them and returns the queue's next offset.
                 if let Some(max) = self
                     .get_or_create(topic, queue_id)
                     .recover(clean, trusted)?
@@ -132,12 +120,11 @@ impl ConsumeQueues {
         Ok(topics)
     }
 
-    /// Returns a queue, if it exists.
     pub fn get(&self, topic: &str, queue_id: i32) -> Option<Arc<ConsumeQueue>> {
         self.topics.get(topic)?.get(&queue_id).map(Arc::clone)
     }
 
-    /// Returns a queue. Creates an empty one in memory if it does not exist.
+    /// A new queue exists only in memory.
     pub fn get_or_create(&self, topic: &str, queue_id: i32) -> Arc<ConsumeQueue> {
         if let Some(queue) = self.get(topic, queue_id) {
             return queue;
@@ -151,7 +138,7 @@ impl ConsumeQueues {
         Arc::clone(queue)
     }
 
-    /// The log offset below which a topic's messages are hidden; 0 if none are.
+    /// 0 if the topic has none.
     pub(crate) fn low_watermark(&self, topic: &str) -> i64 {
         self.low_watermarks
             .get(topic)
@@ -180,7 +167,7 @@ impl ConsumeQueues {
         })
     }
 
-    /// All queues of a topic, sorted by id.
+    /// Sorted by id.
     pub fn of_topic(&self, topic: &str) -> Vec<Arc<ConsumeQueue>> {
         self.topics
             .get(topic)
@@ -188,7 +175,7 @@ impl ConsumeQueues {
             .unwrap_or_default()
     }
 
-    /// All queues, in no order.
+    /// In no order.
     pub fn all(&self) -> Vec<Arc<ConsumeQueue>> {
         self.topics
             .iter()
@@ -203,7 +190,6 @@ impl ConsumeQueues {
         parallel::try_for_each(&*self.segment_io.disk, &self.all(), work)
     }
 
-    /// Names of the topics that have queues.
     pub fn topics(&self) -> Vec<Box<str>> {
         self.topics
             .iter()
@@ -211,7 +197,6 @@ impl ConsumeQueues {
             .collect()
     }
 
-    /// How many topics have queues.
     pub fn topic_count(&self) -> usize {
         self.topics.len()
     }
@@ -263,9 +248,6 @@ impl ConsumeQueues {
 
     /// Reads the queue list to find queues whose files are missing, and completes deletions that a stop (`clean` or
     /// not) has interrupted. Returns whether the queue list exists.
-    ///
-    /// # Errors
-    /// When the disk fails.
     pub fn read_catalogue(&self, clean: bool) -> Result<bool, StoreError> {
         let mut queue_list = self.queue_list.lock();
         let has_entries = |topic: &str, id| self.get(topic, id).is_some_and(|q| q.max_offset() > 0);
@@ -277,11 +259,9 @@ impl ConsumeQueues {
                 "files of a consume queue are gone: made again from the log"
             );
         }
-        // Rebuild the queues whose files do not reach the end that the list recorded.
         self.discard_damaged_queues(&mut queue_list, |queue, listed| {
             Ok(!queue.confirm_end(listed.end)?)
         })?;
-        // Remove the queues of deleted topics, and of topics that will be rebuilt.
         for queue in self.all() {
             if queue_list.should_remove(&queue, clean) {
                 self.delete(&queue, i64::MAX)?;
@@ -291,7 +271,7 @@ impl ConsumeQueues {
         Ok(found)
     }
 
-    /// Marks the queues whose first files are missing for a rebuild. The log starts at `log_min`.
+    /// Marks the queues whose first files are missing for a rebuild.
     pub(crate) fn discard_queues_with_lost_start(&self, log_min: i64) -> Result<(), StoreError> {
         self.discard_damaged_queues(&mut self.queue_list.lock(), |queue, listed| {
             queue.has_lost_first_entries(listed.first, log_min)
@@ -320,14 +300,13 @@ impl ConsumeQueues {
         Ok(())
     }
 
-    /// The last step of recovery. A queue's last messages may have been lost in damaged ranges of the log (holes),
-    /// which end at `holes_end`. If new messages reused their queue offsets, consumers that are already past them would
-    /// skip the new messages. So those offsets are padded with placeholder entries. Returns how many damaged queues
-    /// recovery has found.
+    /// The last step of recovery. Pads the queues whose last messages may have been lost in damaged ranges of the log,
+    /// which end at `holes_end`, so that their offsets are not reused. Returns how many damaged queues recovery has
+    /// found.
     pub(crate) fn finish_recovery(&self, holes_end: i64, log_end: i64) -> Result<u64, StoreError> {
         let mut queue_list = self.queue_list.lock();
         let is_before_hole = |queue: &ConsumeQueue| queue.physical_end() < holes_end;
-        // First pad each queue up to the end that its own files had. The argument 0 adds no further minimum.
+        // First pad each queue up to the end that its own files had.
         for queue in self.all().iter().filter(|queue| is_before_hole(queue)) {
             queue.restore_end(0)?;
         }
@@ -427,7 +406,6 @@ impl ConsumeQueues {
             .write(&*self.segment_io.disk, &self.all())
     }
 
-    /// Calls `visit` with the offset of the next message for each queue.
     pub fn next_offsets(&self, visit: &mut dyn FnMut(&str, i32, QueueOffset)) {
         for queue in self.all() {
             visit(
@@ -438,7 +416,6 @@ impl ConsumeQueues {
         }
     }
 
-    /// The folder of all queues.
     pub(crate) fn folder(&self) -> &Path {
         &self.settings.folder
     }
@@ -457,13 +434,12 @@ impl ConsumeQueues {
         Ok(locations)
     }
 
-    /// Increases the minimum of each queue to the first message in the log, which now starts at `log_min`.
     pub(crate) fn raise_min(&self, log_min: i64) -> Result<(), StoreError> {
         self.prune_deletions(log_min);
         self.try_for_each_queue(|q| q.raise_min(log_min))
     }
 
-    /// Called when the log starts at `log_min`. Removes deletions that no longer concern any message.
+    /// Removes the deletions that no longer concern any message.
     pub(crate) fn prune_deletions(&self, log_min: i64) {
         self.queue_list.lock().prune_deletions(log_min);
     }
@@ -520,7 +496,7 @@ impl ConsumeQueues {
         Ok(())
     }
 
-    /// Frees memory of queues that were not used since the last call.
+    /// Frees the memory of queues that were not used since the last call.
     pub(crate) fn release_idle_memory(&self) {
         self.all().iter().for_each(|q| q.release_idle_memory());
     }
@@ -557,7 +533,6 @@ impl ConsumeQueues {
             > 0
     }
 
-    /// Cancels the deletion of these topics.
     pub(crate) fn cancel_deletion(&self, topics: &[&str]) {
         let mut queue_list = self.queue_list.lock();
         topics.iter().for_each(|t| queue_list.cancel_deletion(t));
@@ -593,7 +568,6 @@ impl ConsumeQueues {
         Ok(deleted.iter().map(|(.., queues)| queues.len()).sum())
     }
 
-    /// Syncs the folders of topics.
     fn sync_folders(&self) -> Result<(), StoreError> {
         let disk = &self.segment_io.disk;
         for folder in self.folders().filter(|folder| disk.exists(folder)) {

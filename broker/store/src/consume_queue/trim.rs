@@ -28,17 +28,15 @@ use crate::error::StoreError;
 use crate::offset::PhysicalOffset;
 use crate::record_location::RecordPlace;
 
-/// Entries read at a time when walking.
 pub(super) const WALK_BATCH_ENTRIES: i64 = 3200;
 
-/// Entries read at a time when searching.
 pub(super) const SEARCH_BATCH_ENTRIES: i64 = 32;
 
 /// A binary search reads this many remaining entries at once: about one page.
 const SEARCH_PAGE_ENTRIES: i64 = 200;
 
 impl ConsumeQueue {
-    /// Calls `visit` with the entries `[from, to)` from the files until it returns false.
+    /// Calls `visit` with the entries `[from, to)` until it returns false.
     fn walk(
         &self,
         from: i64,
@@ -74,7 +72,6 @@ impl ConsumeQueue {
         Ok(())
     }
 
-    /// Sets the end of the queue, so that the next entry is written at the queue offset `next`.
     pub(super) fn resume_at(&self, writer: &mut Writer, next: i64) -> Result<(), StoreError> {
         let physical_end = self
             .last_message(next)?
@@ -82,8 +79,8 @@ impl ConsumeQueue {
             .unwrap_or(0);
         self.set_end(writer, next, physical_end);
         writer.empty = next == 0;
-        // The extension files hold optional filter data (units) of entries. Continue after the last unit that an entry
-        // refers to, or else scan these files for their end.
+        // Continue after the last extension unit that an entry refers to, or else scan the extension files for their
+        // end.
         if let Some(files) = &self.ext_files {
             let unit = self.last_before(next, |e| ext::is_address(e.tags_code))?;
             let end = match unit {
@@ -99,7 +96,6 @@ impl ConsumeQueue {
         Ok(())
     }
 
-    /// The last entry below `before` that refers to a message.
     pub(super) fn last_message(&self, before: i64) -> Result<Option<QueueEntry>, StoreError> {
         self.last_before(before, |e| e.is_written() && !e.is_filler())
     }
@@ -378,7 +374,7 @@ impl ConsumeQueue {
         })
     }
 
-    /// Increases the minimum to the first message in the log, which now starts at `log_min`.
+    /// Raises the minimum to the first message that is still in the log.
     pub(super) fn raise_min(&self, log_min: i64) -> Result<(), StoreError> {
         // The search runs without the lock. If the queue is reset or truncated meanwhile, its generation changes, and
         // the result is discarded.

@@ -14,7 +14,6 @@ const SAMPLE_RUNS: i64 = 16;
 /// About one disk page of consecutive entries.
 const ENTRIES_PER_RUN: i64 = 200;
 
-/// A sum of record sizes.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct RecordSizes {
     count: i64,
@@ -23,8 +22,7 @@ pub(super) struct RecordSizes {
 }
 
 impl RecordSizes {
-    /// Counts the entry's record. Ignores an entry that points to no record, and so has no `physical_end` (end offset
-    /// in the commit log).
+    /// Ignores an entry that refers to no record.
     pub(super) fn add(&mut self, entry: &QueueEntry) {
         if entry.physical_end().is_some() {
             self.count += 1;
@@ -39,7 +37,6 @@ impl RecordSizes {
     }
 }
 
-/// The bytes of one queue in the log.
 #[derive(Debug, Clone, Copy)]
 pub struct QueueUsage {
     /// Bytes of the readable messages.
@@ -68,9 +65,6 @@ impl QueueUsage {
     }
 
     /// Takes the mean sizes from a sample of the queue's files.
-    ///
-    /// # Errors
-    /// When the disk fails.
     pub fn refine(&mut self, queue: &ConsumeQueue) -> Result<(), ReadError> {
         let min = queue.min_offset();
         self.bytes = sampled_bytes(queue, min..queue.max_offset())?;

@@ -1,8 +1,5 @@
 //! The thread that syncs the consume queues and the key index, and then records in the checkpoint file up to which
 //! commit-log offset they are on disk (`DefaultMessageStore` of RocketMQ 4.9.8).
-//!
-//! The *dispatcher* builds the queues and the index from the commit log; its position is the log offset that it has
-//! reached. The commit log itself is flushed by the module `flush`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -23,7 +20,6 @@ use crate::signal::Signal;
 /// checkpoint on.
 const CHECKPOINT_BYTES: i64 = 1 << 30;
 
-/// Flushes queues and index of a store.
 #[derive(Debug)]
 pub(crate) struct Checkpointer {
     queues: Arc<ConsumeQueues>,
@@ -32,13 +28,11 @@ pub(crate) struct Checkpointer {
     checkpoint: Arc<Checkpoint>,
     reader: Arc<Reader>,
     settings: RwLock<Settings>,
-    /// Counts changes of the settings.
     settings_version: AtomicUsize,
     stop: AtomicBool,
     wakeup: Signal,
 }
 
-/// Settings that can change at run time.
 #[derive(Clone, Copy, Debug)]
 struct Settings {
     flush_interval: Duration,
@@ -80,7 +74,6 @@ impl Checkpointer {
         }
     }
 
-    /// Applies changed settings at once.
     pub(crate) fn reconfigure(&self, config: &StoreConfig) {
         *self.settings.write() = Settings::of(config);
         self.settings_version.fetch_add(1, Ordering::AcqRel);
@@ -92,7 +85,6 @@ impl Checkpointer {
         self.wakeup.notify();
     }
 
-    /// The loop of the thread.
     pub(crate) fn run(&self) {
         let (mut last_checkpoint, mut checkpointed_offset) =
             (Instant::now(), self.dispatcher.position().get());
@@ -136,7 +128,6 @@ impl Checkpointer {
             self.dispatcher.position().get(),
             self.dispatcher.store_timestamp(),
         );
-        // 0: flush every queue, however few unflushed pages it has.
         self.queues.flush(0)?;
         self.queues.release_idle_memory();
         self.queues.write_queue_list()?;

@@ -1,5 +1,5 @@
-//! Brings the data that is *derived* from the commit log, the consume queues and the key index, into agreement with the
-//! log. Recovery calls the methods of the trait `Derived` in this order:
+//! Brings the consume queues and the key index into agreement with the log. Recovery calls the methods of the trait
+//! `Derived` in this order:
 //!
 //! 1. `will_cut`, only if a slave is about to truncate its log, and then `load`, which opens queues and index.
 //! 2. `needed_from` says from where the log must be replayed, and `rewind` makes the queues treat the entries of the
@@ -11,10 +11,7 @@
 //!    any, the whole log is replayed.
 //! 5. `truncate` removes the entries beyond the end of the log, and `next_offsets` says where appends continue.
 //!
-//! The log still holds the records of deleted topics, so recovery must know the deletions, or it would recreate their
-//! queues.
-//!
-//! The scan itself is in `recovery`. The index adds missing records by itself after the store is open.
+//! The index adds missing records by itself after the store is open.
 
 use std::ops::Range;
 
@@ -31,7 +28,6 @@ use crate::index::Index;
 use crate::offset::{PhysicalOffset, QueueOffset};
 use crate::recovery::{Derived, RecordPlace};
 
-/// Queues and index during recovery.
 #[derive(Debug)]
 pub struct DerivedData<'a> {
     queues: &'a ConsumeQueues,
@@ -43,7 +39,7 @@ pub struct DerivedData<'a> {
     log_min: i64,
     /// Whether this recovery truncates the log on request, as a slave does to match its master.
     is_truncating: bool,
-    /// The flushed offset and the state of the journal before recovery, for reporting what was lost.
+    /// For reporting what was lost.
     pub(crate) pre_recovery: PreRecoveryState,
 }
 
@@ -62,7 +58,7 @@ impl<'a> DerivedData<'a> {
         }
     }
 
-    /// The log range of the last record in the queue of the journal, the topic in which the broker keeps its own state.
+    /// The log range of the last record in the journal's queue.
     fn last_journal_record(&self) -> Result<Option<Range<i64>>, StoreError> {
         let Some(queue) = self.queues.get(JOURNAL_TOPIC, 0) else {
             return Ok(None);
@@ -92,9 +88,8 @@ impl Derived for DerivedData<'_> {
             .filter(|_| !was_clean_shutdown)
             .unwrap_or(i64::MAX);
         let topics_without_queues = self.queues.load(was_clean_shutdown, trusted_below)?;
-        // Find the deleted topics. mini-MQ records them in its list of queues, which `read_catalogue` loads (it returns
-        // whether there is one). RocketMQ does not update that list, but leaves an empty folder for a deleted topic,
-        // which is reliable only after a clean shutdown.
+        // mini-MQ records deleted topics in the queue list. RocketMQ does not update that list, but leaves an empty
+        // folder for a deleted topic, which is reliable only after a clean shutdown.
         match dispatched {
             Some(dispatched) if self.queues.read_catalogue(was_clean_shutdown)? => {
                 self.deletions = self.queues.deletions(checkpoint);
@@ -120,7 +115,6 @@ impl Derived for DerivedData<'_> {
     }
 
     fn see(&mut self, record: &RecordRef<'_>) -> Result<(), StoreError> {
-        // The flag says whether the record is intact.
         self.pre_recovery.observe(record, true);
         Ok(())
     }
@@ -136,11 +130,9 @@ impl Derived for DerivedData<'_> {
         PhysicalOffset(self.queues.largest_physical_end())
     }
 
-    /// The log offset from which records must be added to the queues again.
     fn needed_from(&mut self, log_min: PhysicalOffset) -> PhysicalOffset {
         self.log_min = log_min.get();
-        // Mark the queues whose first files are missing. If any queue lacks files, the whole log is replayed to rebuild
-        // it.
+        // If any queue lacks files, the whole log is replayed to rebuild it.
         if let Err(error) = self.queues.discard_queues_with_lost_start(self.log_min) {
             tracing::error!(%error, "the first entries of the consume queues cannot be checked");
         }
@@ -170,9 +162,8 @@ impl Derived for DerivedData<'_> {
             return Ok(());
         }
         let (deletions, log_min) = (&self.deletions, self.log_min);
-        // A recreated topic counts its queue offsets from 0 again, so another record may already have this record's
-        // queue offset. `add_to_queue` then either empties the queue and starts it anew with this record, or gives the
-        // record no entry. It empties the queue if all its records end at or below the log offset returned here:
+        // `add_to_queue` empties a queue to make way for a recreated topic if all its records end at or below the log
+        // offset returned here:
         //
         // - Normally that is the start of the log, so only expired messages are dropped.
         // - If recovery may itself have filled the queue with records from before the topic's deletion, there is no

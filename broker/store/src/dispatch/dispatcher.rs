@@ -1,13 +1,11 @@
-//! *Dispatches* the records of the commit log: adds an entry for each to its consume queue, which makes the message
-//! readable (`DefaultMessageStore` of RocketMQ 4.9.8). It stops at the log's `dispatch_limit`, the end of what
-//! consumers may see.
+//! Adds an entry for each record of the commit log to its consume queue, which makes the message readable
+//! (`DefaultMessageStore` of RocketMQ 4.9.8). It stops at the log's `dispatch_limit`, the end of what consumers may
+//! see.
 //!
 //! The dispatch thread sleeps until the log has grown, and then dispatches a batch of records. If consumers are
 //! waiting, it passes each message to the listener. A *sender's* thread, which has just appended a few messages, may
 //! dispatch them itself ([`Dispatcher::dispatch_here`]). Then a single message reaches a waiting consumer without
 //! waking another thread.
-//!
-//! Not here: how a queue stores an entry (`consume_queue`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering, fence};
@@ -29,7 +27,6 @@ use crate::gate::Gate;
 use crate::offset::{PhysicalOffset, QueueOffset};
 use crate::signal::Signal;
 
-/// Pause before a failed batch is repeated.
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
 /// The timeout of waits that a notification normally ends. It matters only if a notification is lost.
@@ -37,23 +34,19 @@ const MAX_WAIT: Duration = Duration::from_secs(3600);
 
 /// If more bytes of the log than this are new, the dispatch thread handles them.
 const MAX_INLINE_BYTES: i64 = 128 * 1024;
-/// Number of batches that a sender's thread dispatches at most.
 const MAX_INLINE_BATCHES: usize = 4;
 
 /// A message that consumers can read from now on.
 #[derive(Clone, Copy, Debug)]
 pub struct Dispatched<'a> {
-    /// The message's topic.
     pub topic: &'a str,
-    /// The message's queue.
     pub queue_id: i32,
     /// The new maximum offset of the queue: the offset of this message plus one.
     pub new_max_offset: QueueOffset,
     /// The hash of the message's tag or, for a delayed or timed message, its due time.
     pub tags_code: i64,
-    /// When it was stored, ms.
+    /// In ms since 1970.
     pub store_timestamp: i64,
-    /// Its properties as stored.
     pub properties: &'a [u8],
 }
 
@@ -84,11 +77,11 @@ pub trait FilterBits: Send + Sync {
     fn bits_of(&self, record: &DispatchRecord<'_>, out: &mut Vec<u8>);
 }
 
-/// Fills the consume queues. Shared by the dispatch thread and senders' threads.
+/// Shared by the dispatch thread and senders' threads.
 pub struct Dispatcher {
     log: Arc<CommitLog>,
     queues: Arc<ConsumeQueues>,
-    /// Decides whether the store accepts appends. It refuses them while dispatch fails.
+    /// Closed while dispatch fails.
     gate: Arc<Gate>,
     listener: RwLock<Option<Arc<dyn DispatchListener>>>,
     filter_bits: RwLock<Option<Arc<dyn FilterBits>>>,
@@ -102,7 +95,6 @@ pub struct Dispatcher {
     failure: Mutex<Option<Arc<Refusal>>>,
 }
 
-/// The result of an attempt to dispatch a batch.
 enum Progress {
     Made,
     /// The next record extends beyond the dispatch limit.
@@ -157,12 +149,10 @@ impl Dispatcher {
         }
     }
 
-    /// Sets the listener for new messages.
     pub fn set_listener(&self, listener: Option<Arc<dyn DispatchListener>>) {
         *self.listener.write() = listener;
     }
 
-    /// Sets what computes the bloom filters that are stored in the consume queues' extension files.
     pub fn set_filter_bits(&self, bits: Option<Arc<dyn FilterBits>>) {
         *self.filter_bits.write() = bits;
     }
@@ -257,7 +247,6 @@ impl Dispatcher {
                 return;
             }
         }
-        // Leave the rest to the dispatch thread.
         self.log.grown().notify();
     }
 
@@ -301,7 +290,6 @@ impl Dispatcher {
         self.log.dispatch_limit().get() > self.position.load(Ordering::Relaxed)
     }
 
-    /// The loop of the thread.
     pub(crate) fn run(&self) {
         loop {
             // After a failure, retry without waiting for the log to grow.
@@ -328,8 +316,7 @@ impl Dispatcher {
         self.log.grown().wait(RETRY_BACKOFF, || self.is_stopped());
     }
 
-    /// Sets or clears the dispatch failure. While there is one, the store refuses new messages, because no consumer
-    /// could read them.
+    /// While there is a failure, the store refuses new messages, because no consumer could read them.
     fn set_failure(&self, reason: Option<String>) {
         let mut failure = self.failure.lock();
         if failure.as_ref().map(|t| &t.reason) == reason.as_ref() {
@@ -367,7 +354,6 @@ impl Dispatcher {
             bits,
             deleted,
         } = state;
-        // Forget the deletions that dispatch has passed.
         deleted.retain(|(_, below)| below.get() > from);
         let batch = tailer.read_batch(from, limit, |record| {
             timestamp = record.store_timestamp;
@@ -380,7 +366,6 @@ impl Dispatcher {
             messages += 1;
             has_delayed |= record.topic == SCHEDULE_TOPIC;
             if record.topic == TIMER_TOPIC {
-                // The tags code of a timed message is its due time.
                 first_due_ms = first_due_ms.min(record.tags_code);
             }
             bits.clear();
@@ -405,7 +390,7 @@ impl Dispatcher {
         batch
     }
 
-    /// Moves `position` to the end of a batch. `timestamp` is the store time of its last record, or 0 if it had none.
+    /// `timestamp` is the store time of the batch's last record, or 0 if it had none.
     fn advance(&self, from: i64, to: i64, timestamp: i64, messages: u64) {
         debug_assert!(
             from <= to && to <= self.log.max_offset().get(),
@@ -465,7 +450,6 @@ impl Dispatcher {
     }
 }
 
-/// State that is kept between batches.
 struct DispatchState {
     tailer: LogTailer,
     recent: RecentQueues,
@@ -527,7 +511,7 @@ impl RecentQueues {
     /// bytes each.
     const SLOTS: usize = 32 * 1024;
 
-    /// Returns the queue, and creates it if necessary.
+    /// Creates the queue if necessary.
     fn find(&mut self, queues: &ConsumeQueues, topic: &str, queue_id: i32) -> &Arc<ConsumeQueue> {
         self.slots.resize(Self::SLOTS, None);
         // A cheap hash of the name's length and last four bytes, since topic names differ mostly at their ends.
@@ -543,7 +527,6 @@ impl RecentQueues {
         slot.insert(cached.unwrap_or_else(|| queues.get_or_create(topic, queue_id)))
     }
 
-    /// Clears the cache after a queue was deleted.
     fn clear(&mut self) {
         self.slots.clear();
     }

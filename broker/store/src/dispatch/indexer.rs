@@ -1,8 +1,6 @@
-//! The thread that fills the key index, which finds messages by their keys, from the commit log. The indexer trails the
-//! dispatcher, which fills the consume queues, and never delays it. At startup it resumes where the index ends, which
-//! may be far back after a crash or the loss of the index. Only queries by key wait for the indexer, and only briefly.
-//!
-//! The index's file format is in the module `index`.
+//! The thread that fills the key index from the commit log. It trails the dispatcher, and never delays it. At startup
+//! it resumes where the index ends, which may be far back after a crash or the loss of the index. Only queries by key
+//! wait for it, and only briefly.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -21,7 +19,6 @@ use crate::index::{Index, Key};
 use crate::offset::PhysicalOffset;
 use crate::signal::Signal;
 
-/// Pause before a failed batch is repeated.
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 /// The timeout for waiting on the dispatcher. It expires only if the store is idle or a wake-up is lost.
 const MAX_WAIT: Duration = Duration::from_secs(3600);
@@ -29,7 +26,6 @@ const MAX_WAIT: Duration = Duration::from_secs(3600);
 /// the thread.
 const IDLE_PAUSE: Duration = Duration::from_millis(2);
 
-/// Fills the index on its own thread.
 #[derive(Debug)]
 pub struct Indexer {
     log: Arc<CommitLog>,
@@ -138,7 +134,6 @@ impl Indexer {
         tailer
     }
 
-    /// The loop of the thread.
     pub(crate) fn run(&self) {
         let mut tailer = self.new_tailer();
         let (mut keys, mut failing) = (Vec::new(), false);
@@ -171,7 +166,7 @@ impl Indexer {
         }
     }
 
-    /// Indexes one batch. `keys` is a reusable scratch buffer.
+    /// `keys` is a reusable scratch buffer.
     fn index_batch(&self, tailer: &mut LogTailer, keys: &mut Vec<Key>) -> Result<(), StoreError> {
         let _writing = self.writing.lock();
         let from = self.position().get();

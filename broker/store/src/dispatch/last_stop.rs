@@ -1,6 +1,5 @@
-//! Remembers where the commit log and the journal ended before startup recovery. The *journal* is the broker's metadata
-//! changes, stored as commit log records of the topic `JOURNAL_TOPIC`. Comparing this state with the recovered store
-//! shows whether the last journal record was lost.
+//! Remembers where the commit log and the journal ended before recovery. Comparing this with the recovered store shows
+//! whether the last journal record was lost.
 
 use std::ops::Range;
 
@@ -11,7 +10,6 @@ use minimq_protocol::name::JOURNAL_TOPIC;
 /// topic name is damaged.
 const JOURNAL_MARKER: i64 = -1;
 
-/// The state in which recovery found the log and the journal.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PreRecoveryState {
     /// The offset up to which the commit log had been flushed, according to the checkpoint.
@@ -23,7 +21,7 @@ pub(crate) struct PreRecoveryState {
 }
 
 impl PreRecoveryState {
-    /// Called for each record that recovery finds. Remembers the record if it is a damaged journal record.
+    /// Remembers the record if it is a damaged journal record.
     pub(crate) fn observe(&mut self, record: &RecordRef<'_>, is_intact: bool) {
         let is_journal_record = record.prepared_transaction_offset() == JOURNAL_MARKER;
         if is_journal_record && (!is_intact || record.topic() != JOURNAL_TOPIC) {

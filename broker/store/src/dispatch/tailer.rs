@@ -1,5 +1,5 @@
-//! Tails the commit log in batches for *dispatch*: the threads that fill the consume queues and the key index. Records
-//! that were just appended need no parsing, because their metadata is cached (`RecentCursor`).
+//! Tails the commit log in batches for the dispatcher and the indexer. Records that were just appended need no parsing,
+//! because their metadata is cached (`RecentCursor`).
 //!
 //! Known damaged ranges are in the `DamageList`, to which newly found damage is reported. A damaged record that can
 //! still be identified is passed on as `DispatchRecord::damaged`, so that it keeps its queue offset. Other damaged
@@ -23,7 +23,6 @@ use crate::recent_records::RecentCursor;
 /// still in the processor's cache when they are read again.
 const BATCH_BYTES: i64 = 256 * 1024;
 
-/// Reads the log from an offset on.
 #[derive(Debug)]
 pub(super) struct LogTailer {
     log: Arc<CommitLog>,
@@ -33,7 +32,6 @@ pub(super) struct LogTailer {
     recent: RecentCursor,
 }
 
-/// How a batch ended.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum BatchEnd {
     /// The batch ended at this offset. There may be more records.
@@ -58,8 +56,7 @@ impl LogTailer {
         }
     }
 
-    /// Tells the scanner whether the following records have already been validated. If so, it does not check those in
-    /// memory again.
+    /// The scanner does not check records in memory again if they have already been validated.
     pub(super) fn set_already_checked(&mut self, already_checked: bool) {
         self.scanner.set_already_checked(already_checked);
     }
@@ -99,8 +96,8 @@ impl LogTailer {
                 Step::CaughtUp if at < self.log.min_offset().get() => self.log.min_offset().get(),
                 Step::CaughtUp => return Ok(BatchEnd::Until(at)),
                 Step::EndOfFile => {
-                    // The scanner has skipped the padding at the end of a file. If that padding extends beyond `limit`,
-                    // as on a slave that has received only a part of it, stop before it.
+                    // The scanner has skipped the end mark. If that extends beyond `limit`, as on a slave that has
+                    // received only a part of it, stop before it.
                     if self.scanner.position() > limit {
                         return Ok(BatchEnd::Until(at));
                     }
@@ -197,7 +194,6 @@ impl LogTailer {
         (range.record.is_none() && self.damage.contains(range.from)).then_some(range.to.get())
     }
 
-    /// The end of the known damaged range that contains `at`.
     fn end_of_damaged_range(&self, at: i64) -> Option<i64> {
         let range = self.damage.part_at(PhysicalOffset(at))?.range;
         self.damage.contains(range.from).then_some(range.to.get())

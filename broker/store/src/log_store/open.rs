@@ -1,13 +1,10 @@
-//! Opens the commit log of a store, in this order: take the lock; read the files `checkpoint` (what is on disk),
-//! `abort` (present after a crash) and `epochs` (replication state, with the offset at which each master's term began);
-//! open the log files; recover; remove what follows the end of the log; sync; create `abort`; start the threads.
-//!
-//! `derived` stands for the data that is built from the log: the consume queues and the key index. Adding a record to
-//! them is called *dispatching* it.
+//! Opens the commit log of a store, in this order: take the lock; read the files `checkpoint`, `abort` (present after a
+//! crash) and `epochs`; open the log files; recover; remove what follows the end of the log; sync; create `abort`;
+//! start the threads.
 //!
 //! Recovery dispatches the whole log, including records that consumers could not read before, because the slaves lacked
-//! them. Afterwards the queues no longer show how far consumers may have read. That offset, the *high watermark*, is
-//! therefore taken before the scan, and a replicated store saves it in `epochs`.
+//! them. Afterwards the queues no longer show how far consumers may have read. That high watermark is therefore taken
+//! before the scan, and a replicated store saves it in `epochs`.
 
 use std::any::Any;
 use std::path::{Path, PathBuf};
@@ -55,7 +52,7 @@ struct Recovered {
     epochs: Epochs,
     /// The checkpoint as it was before this startup.
     checkpoint: CheckpointContent,
-    /// The offset up to which the broker set (master and slaves) had confirmed the log before this startup.
+    /// The offset up to which the broker set had confirmed the log before this startup.
     confirmed: i64,
     /// Up to this offset the queues had entries before this start, so consumers may have read the messages.
     high_watermark: PhysicalOffset,
@@ -103,7 +100,6 @@ fn recover(
         disk.create_private_folder(folder)
             .map_err(|error| StoreError::io(folder, "create folder", error))?;
     }
-    // Read what the last run has left.
     let last_run = LastRun::read(disk, config);
     let clean = last_run.stop == StopKind::Clean;
     let checkpoint_file = CheckpointFile::read(disk, root)?;
@@ -131,8 +127,7 @@ fn recover(
     if let Some(at) = truncate_at {
         derived.will_cut(at);
     }
-    // Load queues and index, and check whether log files are missing. `lost_start` is the range of the oldest files, if
-    // they are gone although retention has not deleted them.
+    // `lost_start` is the range of the oldest files, if they are gone although retention has not deleted them.
     derived.load(clean, &checkpoint)?;
     let queues_end = derived.largest_end().get();
     let lost_start = files
@@ -399,7 +394,7 @@ fn open_checkpoint(
     Ok(checkpoint)
 }
 
-/// The admission gate for appends. A slave's gate refuses producers: a slave takes messages only from its master.
+/// A slave's gate refuses producers.
 fn new_gate(config: &StoreConfig) -> Gate {
     let gate = Gate::default();
     if config.role == StoreRole::Slave {
@@ -420,7 +415,7 @@ fn truncate_files(
     end: i64,
     report: &mut RecoveryReport,
 ) -> Result<(Vec<Arc<LogFile>>, Option<WritableFile>), StoreError> {
-    // Keep the files that start before `end`. An empty log (`end` is 0) keeps its file at offset 0.
+    // An empty log keeps its file at offset 0.
     let (kept, beyond_end): (Vec<_>, Vec<_>) = files
         .iter()
         .cloned()
