@@ -378,9 +378,6 @@ impl Checkpoint {
     }
 
     /// As [`Checkpoint::write`], unless nothing has changed since the last write.
-    ///
-    /// # Errors
-    /// As [`Checkpoint::write`].
     pub fn write_if_changed(&self) -> Result<(), StoreError> {
         let same = *self.written.lock() == Some(self.encode());
         if same { Ok(()) } else { self.write() }

@@ -7,7 +7,6 @@ use std::time::{SystemTime, UNIX_EPOCH};
 /// A source of the time, in milliseconds since 1970.
 #[derive(Clone, Debug, Default)]
 pub enum StoreClock {
-    /// The system clock.
     #[default]
     System,
     /// A clock for tests, whose time is the value of this atomic.
@@ -22,7 +21,6 @@ impl StoreClock {
         (Self::Manual(Arc::clone(&time)), time)
     }
 
-    /// The time now.
     #[must_use]
     pub fn now_ms(&self) -> i64 {
         match self {

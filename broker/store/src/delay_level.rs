@@ -32,7 +32,6 @@ impl DelayLevels {
         })
     }
 
-    /// The highest level.
     #[must_use]
     pub fn max_level(&self) -> i32 {
         self.0.max_level()

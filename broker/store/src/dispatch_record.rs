@@ -40,11 +40,8 @@ impl<'a> DispatchProperties<'a> {
 pub struct DispatchRecord<'a> {
     /// Topic as stored. For a delayed message this is the schedule topic.
     pub topic: &'a str,
-    /// Queue as stored.
     pub queue_id: i32,
-    /// First byte of the record.
     pub physical_offset: PhysicalOffset,
-    /// Length of the record.
     pub size: i32,
     /// Tag hash, or the delivery time in ms of a delayed message.
     pub tags_code: i64,
@@ -55,13 +52,11 @@ pub struct DispatchRecord<'a> {
     pub queue_offset: QueueOffset,
     /// Value of `KEYS`: index keys separated by single spaces; empty if there is none.
     pub keys: &'a str,
-    /// Value of `UNIQ_KEY`.
     pub uniq_key: Option<&'a str>,
     /// `sysFlag`. Its transaction bits decide whether the record gets queue and index entries.
     pub sys_flag: i32,
     /// Commit log offset of the prepared (half) message that this record commits or rolls back, else 0.
     pub prepared_transaction_offset: i64,
-    /// Properties as stored.
     pub properties: &'a [u8],
     /// Whether the body or the properties are damaged. Such a record gets a placeholder entry in its queue, so that
     /// later queue offsets do not change. It is never served or indexed. `tags_code`, `keys`, `uniq_key` and

@@ -77,16 +77,13 @@ pub enum Beginning {
 /// A member of the in-sync set: a broker that has every acknowledged message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// `brokerId`.
     pub broker_id: i64,
     /// [`EpochsContent::store_id`] of its store.
     pub store_id: u128,
 }
 
-/// The content of the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EpochsContent {
-    /// Identifies the store.
     pub store_id: u128,
     /// The newest epoch that this store knows.
     pub newest_seen: i64,

@@ -117,27 +117,22 @@ pub enum AppendError {
     /// MESSAGE_ILLEGAL: the body is longer than `maxMessageSize`.
     #[error("body of {len} bytes is longer than maxMessageSize {max}")]
     BodyTooLong {
-        /// Its length.
         len: usize,
-        /// The limit.
         max: usize,
     },
     /// MESSAGE_ILLEGAL: the topic is empty, longer than 127 bytes, or not storable.
     #[error("topic of {len} bytes: must have 1 to 127 bytes and no zero byte")]
     TopicIllegal {
-        /// Its length.
         len: usize,
     },
     /// PROPERTIES_SIZE_EXCEEDED: longer than 32767 bytes.
     #[error("properties of {len} bytes are longer than 32767")]
     PropertiesTooLong {
-        /// Their length.
         len: usize,
     },
     /// MESSAGE_ILLEGAL: after a crash, these properties would look like incompletely written ones.
     #[error("properties are not storable: {reason}")]
     PropertiesIllegal {
-        /// What is wrong.
         reason: &'static str,
     },
     /// MESSAGE_ILLEGAL: the record (or the batch as a whole) fits into no commit-log file.
@@ -179,25 +174,19 @@ pub enum ReplicaError {
     /// The data ends inside a record, or inside an end mark.
     #[error("the record at offset {at} is cut short")]
     CutShort {
-        /// The record's log offset.
         at: PhysicalOffset,
     },
     /// A record with a valid header but a damaged body or damaged properties.
     #[error("the record of {size} bytes at offset {at} is damaged: {reason}")]
     Damaged {
-        /// The record's log offset.
         at: PhysicalOffset,
-        /// The record's length.
         size: usize,
-        /// What is wrong.
         reason: String,
     },
     /// There is no record, or one that states another offset.
     #[error("no record at offset {at}: {reason}")]
     NoRecord {
-        /// The offset.
         at: PhysicalOffset,
-        /// What is wrong.
         reason: String,
     },
     /// The files of the master's log have another length.

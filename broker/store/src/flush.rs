@@ -40,7 +40,6 @@ const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
 const GROUP_WAIT_DIVISOR: u32 = 2;
 const MAX_GROUP_WAIT: Duration = Duration::from_micros(500);
 
-/// The result for a waiting sender.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FlushOutcome {
     /// The bytes are on disk.
@@ -53,7 +52,6 @@ pub enum FlushOutcome {
 
 /// Called once when bytes are on disk or the flush failed. Runs on a thread of the store, so it must be quick.
 pub trait FlushWaiter: Send {
-    /// Receives the result.
     fn done(self: Box<Self>, outcome: FlushOutcome);
 }
 

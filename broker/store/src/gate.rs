@@ -36,12 +36,10 @@ struct Reasons {
     disk_hung: Option<Arc<Refusal>>,
 }
 
-/// Why the gate is shut.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shut {
     /// A write, a sync or the dispatch has failed, or the disk hangs.
     Failure,
-    /// The broker is a slave.
     Slave,
     /// Too few slaves would get a copy of a message.
     FewCopies,
@@ -142,7 +140,6 @@ impl Gate {
         self.refresh_is_refusing(&reasons);
     }
 
-    /// Whether the store was closed.
     #[must_use]
     pub fn is_closed(&self) -> bool {
         self.reasons.read().is_store_closed
@@ -169,7 +166,6 @@ impl Gate {
         self.reasons.read().fatal_failure.clone()
     }
 
-    /// Whether messages are refused because of a full disk.
     #[must_use]
     pub fn is_disk_full(&self) -> bool {
         self.reasons.read().disk_full.is_some()

@@ -132,9 +132,6 @@ pub fn confirmed(store: &Store) -> i64 {
 
 /// As [`crate::read::Reader::records`], but returns `None` for a damaged record instead of failing until it is
 /// repaired.
-///
-/// # Errors
-/// When the disk fails.
 pub fn intact_records(
     store: &Store,
     extents: &[(PhysicalOffset, usize)],
@@ -144,9 +141,6 @@ pub fn intact_records(
 
 /// Reads scattered records, given by ascending offset and length, without filling the block cache. A damaged record is
 /// `None`. The caller must verify each record with [`crate::read::Reader::checked_record`].
-///
-/// # Errors
-/// When the disk fails.
 pub fn sparse_records(
     store: &Store,
     locations: &[(PhysicalOffset, usize)],
@@ -198,9 +192,6 @@ pub fn set_timer_may_use_reserve(store: &Store, allowed: bool) {
 }
 
 /// The log offsets of the newest `max` records of a topic that may have a key, the newest first. Reads the index only.
-///
-/// # Errors
-/// When the disk fails.
 pub fn offsets_with_key(
     store: &Store,
     topic: &str,

@@ -232,13 +232,11 @@ impl LogStore {
             .saturating_sub(self.log.max_offset().get())
     }
 
-    /// The log, for reading.
     #[must_use]
     pub fn log(&self) -> &Arc<CommitLog> {
         &self.log
     }
 
-    /// The gate, which knows whether messages are accepted, and if not, why.
     #[must_use]
     pub fn gate(&self) -> &Arc<Gate> {
         &self.gate
@@ -250,7 +248,6 @@ impl LogStore {
         self.appender.quiesced_end()
     }
 
-    /// The store's checkpoint.
     #[must_use]
     pub fn checkpoint(&self) -> &Arc<Checkpoint> {
         &self.checkpoint
@@ -369,7 +366,6 @@ impl LogStore {
         self.update_epochs(|content| content.adopt(newest_seen, epochs))
     }
 
-    /// The store's counters.
     #[must_use]
     pub fn counters(&self) -> &Arc<Counters> {
         &self.counters
@@ -381,7 +377,6 @@ impl LogStore {
         &self.report
     }
 
-    /// The disk of the store.
     #[must_use]
     pub fn disk(&self) -> &Arc<dyn Disk> {
         &self.disk

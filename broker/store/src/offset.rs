@@ -11,7 +11,6 @@ pub struct QueueOffset(pub i64);
 macro_rules! offset {
     ($name:ident) => {
         impl $name {
-            /// The plain number.
             #[must_use]
             pub const fn get(self) -> i64 {
                 self.0

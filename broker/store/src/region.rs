@@ -115,7 +115,6 @@ impl Region {
         self.len
     }
 
-    /// Whether the region has no byte at all.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len == 0
@@ -255,7 +254,6 @@ impl fmt::Debug for RegionWriter {
 }
 
 impl RegionWriter {
-    /// The region to which it writes.
     #[must_use]
     pub fn region(&self) -> &Arc<Region> {
         &self.region

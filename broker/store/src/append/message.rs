@@ -24,7 +24,6 @@ static CHECKSUM_PROPERTY_FINDER: LazyLock<Finder<'_>> = LazyLock::new(|| Finder:
 pub struct AppendMessage<'a> {
     /// Topic it is stored under, 1 to 127 bytes.
     pub topic: &'a str,
-    /// Queue it is stored under.
     pub queue_id: i32,
     /// The producer's own flag.
     pub flag: i32,
@@ -33,15 +32,12 @@ pub struct AppendMessage<'a> {
     pub sys_flag: i32,
     /// The producer's clock, ms.
     pub born_timestamp: i64,
-    /// The producer's address.
     pub born_host: SocketAddr,
-    /// The broker's address.
     pub store_host: SocketAddr,
     /// Failed deliveries so far.
     pub reconsume_times: i32,
     /// Physical offset of the half message, for commit and rollback records, else 0.
     pub prepared_transaction_offset: i64,
-    /// Body as it is stored.
     pub body: &'a [u8],
     /// Properties text. The store removes `__CRC32#` from it, and adds its own.
     pub properties: &'a [u8],
@@ -53,14 +49,10 @@ pub struct AppendMessage<'a> {
     pub joins_previous: bool,
 }
 
-/// Where a message was stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AppendResult {
-    /// Log offset of the record's first byte.
     pub physical_offset: PhysicalOffset,
-    /// The message's offset in its consume queue.
     pub queue_offset: QueueOffset,
-    /// Length of its record.
     pub size: i32,
     /// The broker's clock when it was stored, ms.
     pub store_timestamp: i64,
@@ -74,7 +66,6 @@ impl AppendResult {
     }
 }
 
-/// Result of one message.
 pub type AppendOutcome = Result<AppendResult, AppendError>;
 
 #[derive(Debug, Default)]

@@ -50,7 +50,6 @@ const MAX_BYTES_PER_LOCK: usize = 256 * 1024;
 /// The lock's hold time is measured for one in this many acquisitions.
 const LOCK_TIMING_INTERVAL: u64 = 64;
 
-/// Result of an append.
 #[derive(Debug)]
 #[must_use = "messages may be left over"]
 pub enum Appended {

@@ -29,9 +29,7 @@ use crate::recent_records::RecentRecord;
 #[derive(Debug)]
 #[must_use = "bytes may be left over"]
 pub enum ReplicaAppended {
-    /// All bytes were appended.
     All {
-        /// The log's end now.
         end: PhysicalOffset,
     },
     /// No bytes were appended, because the file's pages are not prepared yet. Wait with the ticket.
@@ -43,7 +41,6 @@ pub enum ReplicaAppended {
     },
     /// No bytes were appended, because they cross the end of a file, which no master sends.
     CrossesFile {
-        /// End of the file.
         file_end: PhysicalOffset,
     },
 }

@@ -36,7 +36,6 @@ use crate::sync_monitor::SyncMonitor;
 /// The window of the moving average of flush sizes.
 const AVERAGED_FLUSHES: i64 = 32;
 
-/// Result of reading the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LogRead {
     /// The bytes. They stay valid while they are in use, even if the file is deleted.
@@ -115,7 +114,6 @@ impl CommitLog {
         }
     }
 
-    /// Length of a file.
     #[must_use]
     pub fn file_size(&self) -> i64 {
         self.file_size
@@ -286,9 +284,6 @@ impl CommitLog {
 
     /// As [`CommitLog::read`], for bytes that are not in memory. Copies them into the caller's buffer and returns how
     /// many there were, up to the end of the file or of the published part. `None` if it would have to wait.
-    ///
-    /// # Errors
-    /// When the disk cannot read.
     pub fn read_cold(
         &self,
         at: PhysicalOffset,

@@ -158,9 +158,6 @@ impl RecordSearch {
 }
 
 /// The offset of the first intact record from `from` on, or else the end of the log. It may be an imitation in a body.
-///
-/// # Errors
-/// When the disk fails.
 pub fn next_intact_record(log: &CommitLog, from: i64) -> Result<i64, StoreError> {
     let end = log.max_offset().get();
     let found =

@@ -23,7 +23,6 @@ pub const MOST_BESIDE_BODY: usize = 128 << 10;
 /// Bytes read from a file at a time: large enough for the disk, small enough for a processor's cache.
 const READ_LEN: usize = 1 << 20;
 
-/// What the scanner found.
 #[derive(Debug)]
 pub enum Step<'a> {
     /// An intact record whose header states this offset. The scanner moves past it.
@@ -35,23 +34,19 @@ pub enum Step<'a> {
     /// A record with correct lengths and the correct offset, but with a damaged body or damaged properties. The scanner
     /// does not move; continue with [`LogScanner::seek`].
     Damaged {
-        /// Length of the record.
         size: usize,
         /// The fields that can be read.
         record: Option<RecordRef<'a>>,
-        /// What is wrong.
         reason: String,
     },
     /// No record for this offset starts here. The scanner does not move.
     Nothing {
-        /// What is wrong.
         reason: String,
         /// The length in the header, if the header's offset and magic number are correct.
         size: Option<usize>,
     },
 }
 
-/// Reads records from an offset on.
 #[derive(Debug)]
 pub struct LogScanner {
     source: Source,
@@ -136,13 +131,11 @@ impl LogScanner {
         }
     }
 
-    /// The present offset.
     #[must_use]
     pub fn position(&self) -> i64 {
         self.at
     }
 
-    /// Moves to `at`.
     pub fn seek(&mut self, at: i64) {
         self.at = at;
     }

@@ -22,7 +22,6 @@ use crate::offset::PhysicalOffset;
 /// Further reports are dropped; blocked readers report their offsets again when they retry.
 const MAX_REPORTS: usize = 1024;
 
-/// The repair state of a damaged part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DamageState {
     /// Found while the store was open, and waiting for an intact copy from another broker. The consume queues have the
@@ -50,11 +49,9 @@ impl DamageState {
     }
 }
 
-/// A damaged range of the log, with its repair state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DamagedPart {
     pub(crate) range: DamagedRange,
-    /// The repair state.
     pub state: DamageState,
 }
 
@@ -66,7 +63,6 @@ impl DamagedPart {
         }
     }
 
-    /// The log offsets that the part covers.
     #[must_use]
     pub fn log_range(&self) -> Range<i64> {
         self.range.log_range()

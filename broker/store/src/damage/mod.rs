@@ -33,7 +33,6 @@ pub fn is_torn(properties: &[u8]) -> bool {
             .any(|zeros| zeros.len() >= SECTOR_SIZE)
 }
 
-/// A damaged part of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DamagedRange {
     /// The first damaged byte, which is the start of a record.
@@ -42,7 +41,6 @@ pub struct DamagedRange {
     pub to: PhysicalOffset,
     /// The identity of the damaged record, if its header is valid.
     pub record: Option<DamagedRecord>,
-    /// What is wrong.
     pub reason: String,
 }
 
@@ -68,11 +66,8 @@ impl DamagedRange {
 /// The identity of a damaged record, from its header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DamagedRecord {
-    /// The record's topic.
     pub topic: String,
-    /// The record's queue.
     pub queue_id: i32,
-    /// The record's offset in that queue.
     pub queue_offset: QueueOffset,
 }
 

@@ -6,7 +6,6 @@ use std::time::Duration;
 use super::DamagedRange;
 use crate::offset::PhysicalOffset;
 
-/// Result of recovery.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecoveryReport {
     /// Whether the last shutdown was clean, that is, it removed the marker file `abort`.
@@ -27,7 +26,6 @@ pub struct RecoveryReport {
     pub extended: Vec<PathBuf>,
     /// Files that were deleted because they lay beyond `end`.
     pub deleted: Vec<PathBuf>,
-    /// How long recovery took.
     pub elapsed: Duration,
 }
 

@@ -31,7 +31,6 @@ pub struct Found {
     pub last_update_physical: i64,
 }
 
-/// All index files.
 #[derive(Debug)]
 pub struct Index {
     folder: PathBuf,
@@ -61,9 +60,6 @@ impl Index {
 
     /// Loads the files from disk. After an unclean stop, drops those with records newer than `flushed_timestamp`, which
     /// is the checkpoint's time of the last flush. Their records must be added again.
-    ///
-    /// # Errors
-    /// When the disk fails.
     pub fn load(&self, was_clean_shutdown: bool, flushed_timestamp: i64) -> Result<(), StoreError> {
         let entries = self
             .disk
@@ -127,9 +123,6 @@ impl Index {
     }
 
     /// Drops the files that contain records at or after `physical`, the new end of the log.
-    ///
-    /// # Errors
-    /// When the disk fails.
     pub fn truncate(&self, physical: i64) -> Result<(), StoreError> {
         self.drop_from(|header| header.end_physical >= physical)?;
         self.recover_next_position()
@@ -235,9 +228,6 @@ impl Index {
 
     /// Writes and syncs the index. Returns the store time of the newest record on disk, for the checkpoint, or `None`
     /// if there is no file.
-    ///
-    /// # Errors
-    /// When the disk fails.
     pub fn flush(&self) -> Result<Option<i64>, StoreError> {
         let Some(last) = self.last() else {
             return Ok(None);
@@ -285,9 +275,6 @@ impl Index {
 
     /// The newest `max` records of a topic whose key has the same hash as `key` and whose store time is between `begin`
     /// and `end`, to the second.
-    ///
-    /// # Errors
-    /// When the disk fails.
     pub fn query(
         &self,
         topic: &str,
@@ -317,9 +304,6 @@ impl Index {
     }
 
     /// Deletes the files that only contain records below `log_min`, but never the last file. Returns how many.
-    ///
-    /// # Errors
-    /// When the disk fails.
     pub fn clean(&self, log_min: i64) -> Result<usize, StoreError> {
         let expired: Vec<_> = {
             let mut files = self.files.write();

@@ -30,9 +30,6 @@ use crate::region::Region;
 pub(crate) const ZEROS_LEN: usize = 64 * 1024;
 
 /// `piece_len` is at most [`ZEROS_LEN`].
-///
-/// # Errors
-/// Any I/O error.
 pub(crate) fn write_zeros(
     file: &dyn DiskFile,
     offset: u64,
@@ -51,18 +48,15 @@ pub(crate) fn write_zeros(
     Ok(())
 }
 
-/// One entry of a folder.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FolderEntry {
     /// Name without path.
     pub name: String,
     /// Length of a file, 0 for a folder.
     pub len: u64,
-    /// Whether it is a folder.
     pub is_folder: bool,
 }
 
-/// Space on the file system of a path.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Space {
     /// Total bytes.
@@ -76,75 +70,41 @@ pub struct Space {
 /// A tree of folders and files.
 pub trait Disk: Debug + Send + Sync {
     /// Opens an existing file for reading and writing. `NotFound` if there is none.
-    ///
-    /// # Errors
-    /// Any I/O error.
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>>;
 
     /// Creates a file, or opens the existing one without changing it. The folder must exist.
-    ///
-    /// # Errors
-    /// Any I/O error.
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>>;
 
     /// Entries of a folder, sorted by name; empty if the folder does not exist.
-    ///
-    /// # Errors
-    /// Any I/O error.
     fn list(&self, folder: &Path) -> io::Result<Vec<FolderEntry>>;
 
-    /// Whether a file or folder exists.
     fn exists(&self, path: &Path) -> bool;
 
     /// Creates a folder and its parents.
-    ///
-    /// # Errors
-    /// Any I/O error.
     fn create_folder(&self, folder: &Path) -> io::Result<()>;
 
     /// As [`Self::create_folder`], but other users of the machine cannot enter a new folder.
-    ///
-    /// # Errors
-    /// Any I/O error.
     #[doc(hidden)]
     fn create_private_folder(&self, folder: &Path) -> io::Result<()> {
         self.create_folder(folder)
     }
 
     /// Deletes a file. Its bytes stay available while it is open. A missing file is no error.
-    ///
-    /// # Errors
-    /// Any I/O error.
     fn remove_file(&self, path: &Path) -> io::Result<()>;
 
     /// Deletes an empty folder. A missing folder is no error.
-    ///
-    /// # Errors
-    /// Any I/O error.
     fn remove_folder(&self, folder: &Path) -> io::Result<()>;
 
     /// Renames a file, replacing an existing one.
-    ///
-    /// # Errors
-    /// Any I/O error.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
 
     /// Fsyncs a folder, which makes the creation, renaming and deletion of its files durable.
-    ///
-    /// # Errors
-    /// Any I/O error.
     fn sync_folder(&self, folder: &Path) -> io::Result<()>;
 
     /// Syncs everything that was written to the file system of `folder`, including names.
-    ///
-    /// # Errors
-    /// Any I/O error.
     fn sync_all(&self, folder: &Path) -> io::Result<()>;
 
     /// Space of the file system of `path`.
-    ///
-    /// # Errors
-    /// Any I/O error.
     fn space(&self, path: &Path) -> io::Result<Space>;
 
     /// An id that changes with each boot of the machine, and so reveals that the page cache was lost. Empty if it is
@@ -156,9 +116,6 @@ pub trait Disk: Debug + Send + Sync {
 
     /// Takes the exclusive lock on a store's lock file. It locks the same byte range as a RocketMQ 4.9.8 broker, so the
     /// two exclude each other. `WouldBlock` if another process has it. Dropping the returned value releases the lock.
-    ///
-    /// # Errors
-    /// Any I/O error.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Any + Send + Sync>>;
 
     /// The caches of open files that the stores on this disk share. By default, they are shared by the whole process.
@@ -183,29 +140,16 @@ pub trait Disk: Debug + Send + Sync {
     reason = "a length that has to be asked for, and may fail"
 )]
 pub trait DiskFile: Debug + Send + Sync {
-    /// Length in bytes.
-    ///
-    /// # Errors
-    /// Any I/O error.
     fn len(&self) -> io::Result<u64>;
 
     /// Truncates the file, or extends it with a hole.
-    ///
-    /// # Errors
-    /// Any I/O error.
     fn set_len(&self, len: u64) -> io::Result<()>;
 
     /// Reserves blocks for a range and extends the file if necessary. Bytes that were never written read as zeros. A
     /// full disk is reported here, and never by later writes to this range.
-    ///
-    /// # Errors
-    /// Any I/O error.
     fn allocate(&self, offset: u64, len: u64) -> io::Result<()>;
 
     /// Fills a range with zeros. Keeps its reserved blocks and the length of the file.
-    ///
-    /// # Errors
-    /// Any I/O error.
     fn zero(&self, offset: u64, len: u64) -> io::Result<()>;
 
     /// Reads up to `buffer.len()` bytes. Returns fewer only at the end of the file.
@@ -216,15 +160,9 @@ pub trait DiskFile: Debug + Send + Sync {
 
     /// As [`DiskFile::read_at`], but only reads bytes that are available without waiting for the disk. Returns
     /// `WouldBlock` if there are none, or if this cannot be distinguished from the end of the file.
-    ///
-    /// # Errors
-    /// Any I/O error.
     fn read_at_nowait(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
 
     /// As [`DiskFile::read_at`], but bypasses the page cache where the system supports that.
-    ///
-    /// # Errors
-    /// Any I/O error.
     #[doc(hidden)]
     fn read_at_uncached(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         self.read_at(buffer, offset)
@@ -244,10 +182,6 @@ pub trait DiskFile: Debug + Send + Sync {
     #[doc(hidden)]
     fn start_writeback(&self) {}
 
-    /// Writes all of `bytes`.
-    ///
-    /// # Errors
-    /// Any I/O error.
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
 
     /// Syncs the written bytes and the length (fdatasync).
@@ -257,15 +191,9 @@ pub trait DiskFile: Debug + Send + Sync {
     fn sync_data(&self) -> io::Result<()>;
 
     /// When the file was last written to.
-    ///
-    /// # Errors
-    /// Any I/O error.
     fn modified(&self) -> io::Result<SystemTime>;
 
     /// Memory-maps the whole file. The caller promises that its first `published` bytes will not change any more. A
     /// file may only be mapped once at a time.
-    ///
-    /// # Errors
-    /// Any I/O error.
     fn map(&self, published: usize) -> io::Result<Arc<Region>>;
 }

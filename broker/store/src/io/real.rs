@@ -18,7 +18,6 @@ use rustix::process::{Flock, FlockType};
 use super::{Disk, DiskFile, FolderEntry, Space, ZEROS_LEN, write_zeros};
 use crate::region::{Region, map_copy, map_file};
 
-/// The file systems of this machine.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RealDisk;
 

@@ -16,14 +16,11 @@ use crate::consume_queue::{Blocking, ReadError};
 use crate::error::StoreError;
 use crate::offset::QueueOffset;
 
-/// A message in the archive.
 #[derive(Debug)]
 pub struct ArchivedRecord {
-    /// The message's queue offset.
     pub offset: i64,
     /// The offset that the record had in the log.
     pub log_offset: i64,
-    /// The message's store time.
     pub stored_ms: i64,
     /// The record, as the log had it.
     pub bytes: Bytes,
@@ -147,9 +144,6 @@ impl<'a> TieredQueue<'a> {
     }
 
     /// The store time of the message at an offset. `None` if the local log does not have it.
-    ///
-    /// # Errors
-    /// When the disk fails.
     pub fn local_time(self, offset: i64) -> Result<Option<i64>, StoreError> {
         let queue = self.reader.queues.get(self.topic, self.queue_id);
         let Some(queue) = queue.filter(|queue| offset >= queue.min_offset()) else {
@@ -200,9 +194,6 @@ impl<'a> TieredQueue<'a> {
     }
 
     /// The offset of the local message whose store time is nearest to `time_ms`.
-    ///
-    /// # Errors
-    /// When the disk fails.
     pub fn nearest_local(self, time_ms: i64) -> Result<i64, StoreError> {
         let start = self.local().start;
         let Some(queue) = self.reader.queues.get(self.topic, self.queue_id) else {

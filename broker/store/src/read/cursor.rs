@@ -20,7 +20,6 @@ pub struct QueueCursor {
 }
 
 impl QueueCursor {
-    /// Creates a cursor at a queue offset.
     #[must_use]
     pub fn new(queue: Arc<ConsumeQueue>, offset: i64) -> Self {
         Self {
@@ -31,15 +30,11 @@ impl QueueCursor {
     }
 
     /// Creates a cursor after the last message that starts below `log_offset` in the commit log.
-    ///
-    /// # Errors
-    /// When the disk fails.
     pub fn at_log_offset(queue: Arc<ConsumeQueue>, log_offset: i64) -> Result<Self, StoreError> {
         let offset = queue.queue_offset_at_log_offset(log_offset)?;
         Ok(Self::new(queue, offset))
     }
 
-    /// The cursor's current queue offset.
     #[must_use]
     pub fn offset(&self) -> i64 {
         self.offset
@@ -69,7 +64,6 @@ impl QueueCursor {
         self.offset += 1;
     }
 
-    /// The queue that the cursor reads.
     #[must_use]
     pub fn queue(&self) -> &ConsumeQueue {
         &self.queue

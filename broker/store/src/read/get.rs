@@ -22,12 +22,9 @@ const MAX_SPANS: usize = 16;
 /// The number of messages that RocketMQ's clients request by default.
 const TYPICAL_PULL_COUNT: usize = 32;
 
-/// What to get.
 #[derive(Debug, Clone, Copy)]
 pub struct GetRequest<'a> {
-    /// Topic.
     pub topic: &'a str,
-    /// Queue.
     pub queue_id: i32,
     /// Offset of the first message.
     pub offset: QueueOffset,
@@ -61,7 +58,6 @@ pub enum GetStatus {
 /// The result of `Reader::get`. The records themselves are appended to its `out` argument.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct GetResult {
-    /// Whether messages were found, and why not.
     pub status: GetStatus,
     /// Offset for the next call.
     pub next_begin_offset: QueueOffset,
@@ -69,9 +65,8 @@ pub struct GetResult {
     pub min_offset: QueueOffset,
     /// The offset after the queue's last message.
     pub max_offset: QueueOffset,
-    /// Number of messages returned.
     pub count: usize,
-    /// Their total length.
+    /// Total length of the returned messages.
     pub bytes: usize,
     /// Distance from the last entry read to the end of the log; 0 if none was read.
     pub behind_bytes: i64,
@@ -97,7 +92,6 @@ pub trait MessageFilter {
     }
 }
 
-/// Accepts all messages.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct NoFilter;
 

@@ -197,9 +197,6 @@ impl Reader {
     }
 
     /// Store time of the first message of the store, ms; `None` if it has none.
-    ///
-    /// # Errors
-    /// When the disk fails.
     pub fn earliest_time_of_all(&self) -> Result<Option<i64>, StoreError> {
         self.time_at(self.log.min_offset().get())
     }

@@ -9,7 +9,6 @@ use super::Reader;
 use crate::consume_queue::{Blocking, ReadError};
 use crate::error::StoreError;
 
-/// Result of a query.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct QueryResult {
     /// Records whose topic and key have the requested hash, oldest first. The client must compare the keys.
@@ -25,9 +24,6 @@ pub struct QueryResult {
 impl Reader {
     /// Finds the newest `max` messages (at most `maxMsgsNumBatch`) of `topic` that have `key` and were stored between
     /// `begin` and `end`. These are ms since 1970, but the index resolves only seconds. Blocks on disk I/O.
-    ///
-    /// # Errors
-    /// When the disk fails.
     pub fn query(
         &self,
         topic: &str,
@@ -58,9 +54,6 @@ impl Reader {
     }
 
     /// As [`Reader::query`], but `max` is not capped by the setting `maxMsgsNumBatch`.
-    ///
-    /// # Errors
-    /// When the disk fails.
     pub fn query_unlimited(
         &self,
         topic: &str,

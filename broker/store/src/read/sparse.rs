@@ -17,9 +17,6 @@ const MAX_GAP_BYTES: i64 = 4096;
 impl Reader {
     /// Reads the records at these ascending log offsets and lengths, with `None` where there is no intact record. The
     /// caller must validate each result with [`super::Reader::checked_record`].
-    ///
-    /// # Errors
-    /// When the disk fails.
     pub(crate) fn sparse_records(
         &self,
         extents: &[(PhysicalOffset, usize)],

@@ -102,9 +102,6 @@ pub fn read_or_zeros(log: &CommitLog, range: Range<i64>) -> Result<Bytes, StoreE
 
 /// Writes intact records over all or some of a damaged part. A part that recovery found stays listed until the store is
 /// reopened.
-///
-/// # Errors
-/// When the disk fails.
 pub fn repair(store: &Store, part: &DamagedPart, patch: &Patch) -> Result<(), StoreError> {
     let log_range = patch.log_range();
     let files = store.log().files_in(log_range.start, log_range.end);

@@ -36,14 +36,10 @@ const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Short, so that messages are soon accepted again when there is space.
 const FULL_DISK_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Result of a round.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct CleanReport {
-    /// Log files deleted.
     pub log_files: usize,
-    /// Queue files deleted.
     pub queue_files: usize,
-    /// Index files deleted.
     pub index_files: usize,
 }
 
@@ -55,7 +51,6 @@ pub trait FileAges: Send + Sync {
     fn age_ms(&self, offsets: Range<i64>, modified_ms: i64) -> Option<i64>;
 }
 
-/// Deletes old files of a store.
 #[derive(Debug)]
 pub struct Cleaner {
     log: Arc<CommitLog>,
@@ -283,7 +278,6 @@ impl Cleaner {
         }
     }
 
-    /// How full the disks are.
     #[must_use]
     pub fn disk_use(&self) -> DiskUse {
         DiskUse {

@@ -48,9 +48,7 @@ pub struct Verdict {
 /// A disk that is too full, with its usage in percent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Full {
-    /// The disks of the log.
     Log(u64),
-    /// The disk of the consume queues.
     Queues(u64),
 }
 
@@ -91,7 +89,6 @@ impl Watermarks {
         })
     }
 
-    /// Compares the disk usage with the thresholds.
     #[must_use]
     pub fn judge(&self, disks: DiskUse) -> Verdict {
         let above = |percent: Option<u64>, threshold: u64| percent.is_some_and(|p| p > threshold);

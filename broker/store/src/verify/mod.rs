@@ -124,19 +124,16 @@ impl StoreReader {
         })
     }
 
-    /// The sizes of the files.
     #[must_use]
     pub fn sizes(&self) -> &StoreSizes {
         &self.layout.sizes
     }
 
-    /// Whether the last stop was clean.
     #[must_use]
     pub fn is_clean(&self) -> bool {
         self.clean
     }
 
-    /// The content of the checkpoint.
     #[must_use]
     pub fn checkpoint(&self) -> CheckpointContent {
         self.checkpoint

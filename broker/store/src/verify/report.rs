@@ -12,7 +12,6 @@ use crate::damage::DamagedRange;
 use crate::offset::PhysicalOffset;
 use crate::recovery::{Cut, RecoveryReport};
 
-/// A problem in a store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Finding {
     /// A damaged range of the log. The next recovery records it as damaged, and its messages are never served.
@@ -21,16 +20,13 @@ pub enum Finding {
     Cut(Cut),
     /// A file that is too short. Its missing end counts as zeros.
     ShortFile {
-        /// The file.
         path: PathBuf,
-        /// Its length.
         len: u64,
         /// The length of the other files of its kind.
         expected: u64,
     },
     /// Files are missing in the middle of a queue. The next start creates the queue again.
     QueueGap {
-        /// The queue's folder.
         folder: PathBuf,
         /// Queue offset of the first missing entry.
         from: i64,
@@ -39,14 +35,12 @@ pub enum Finding {
     },
     /// The log has messages of a queue without files. Either its topic was deleted, or the files were lost.
     NoQueue {
-        /// Topic and queue.
         queue: (String, i32),
         /// Number of messages.
         records: u64,
     },
     /// A queue lacks the entry for a message, but has later entries.
     EntryMissing {
-        /// Topic and queue.
         queue: (String, i32),
         /// The entry's queue offset.
         number: i64,
@@ -55,7 +49,6 @@ pub enum Finding {
     },
     /// An entry's log offset, size or tags code differs from that of the message with its queue offset.
     EntryWrong {
-        /// Topic and queue.
         queue: (String, i32),
         /// The entry's queue offset.
         number: i64,
@@ -66,25 +59,20 @@ pub enum Finding {
     },
     /// An entry refers to a log offset where there is no such message.
     EntryDangling {
-        /// Topic and queue.
         queue: (String, i32),
         /// The entry's queue offset.
         number: i64,
-        /// The entry.
         entry: QueueEntry,
     },
     /// A queue has entries for messages of a deleted topic. The next start removes them.
     DeletedTopic {
-        /// Topic and queue.
         queue: (String, i32),
         /// Number of entries.
         entries: u64,
     },
     /// An index file contradicts itself.
     IndexFile {
-        /// The file.
         path: PathBuf,
-        /// What is wrong.
         reason: String,
     },
     /// The index lacks a key of a message, but has later keys.
@@ -96,7 +84,6 @@ pub enum Finding {
     },
     /// An index entry for a key that the log does not have.
     KeyDangling {
-        /// The index file.
         path: PathBuf,
         /// Number of the entry.
         number: u32,
@@ -271,10 +258,8 @@ impl Findings {
     }
 }
 
-/// What the verification of the consume queues has counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct QueueCounts {
-    /// Number of queues.
     pub queues: u64,
     /// Entries that point to the right message.
     pub matched: u64,
@@ -284,10 +269,8 @@ pub struct QueueCounts {
     pub superseded: u64,
 }
 
-/// What the verification of the key index has counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct IndexCounts {
-    /// Number of files.
     pub files: u64,
     /// Entries for which the log has the key.
     pub matched: u64,
@@ -295,24 +278,17 @@ pub struct IndexCounts {
     pub behind: u64,
 }
 
-/// The result of [`super::StoreReader::verify`].
 #[derive(Clone, Debug)]
 pub struct VerifyReport {
-    /// The sizes of the files.
     pub sizes: StoreSizes,
-    /// Whether the last stop was clean.
     pub clean: bool,
-    /// The content of the checkpoint.
     pub checkpoint: CheckpointContent,
     /// First byte of the log.
     pub log_min: PhysicalOffset,
     /// The result for the log, as the next start would find it.
     pub log: RecoveryReport,
-    /// The result for the queues.
     pub queues: QueueCounts,
-    /// The result for the index.
     pub index: IndexCounts,
-    /// The problems found.
     pub findings: Findings,
 }
 
