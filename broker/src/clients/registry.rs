@@ -1,9 +1,8 @@
-//! The registry of connected producers and consumers, built from their heartbeats: group members and subscriptions. It
-//! does no I/O: callers pass in the time and the connections, and act on the changes that are returned. Maps with a
-//! `u64` key are keyed by connection id.
+//! The registry of connected producers and consumers, built from their heartbeats. It does no I/O: callers pass in the
+//! time and the connections, and act on the changes that are returned. Maps with a `u64` key are keyed by connection
+//! id.
 //!
-//! The registry also knows where to deliver replies in request-reply messaging. Its memory is limited: a `Charge`
-//! counts an entry's bytes towards the limit until it is dropped.
+//! Its memory is limited: a `Charge` counts an entry's bytes towards `maxSubscriptionBytes` until it is dropped.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -24,7 +23,6 @@ use crate::base::{Refusal, RwLock, rank};
 
 use super::subscription::{ENTRY_BYTES, Subscription};
 
-/// A client without a heartbeat for this time is removed, ms.
 const EXPIRY_MS: i64 = 120_000;
 /// Maximum number of topics that are reported for a member whose subscriptions differ from its group's.
 const MAX_DIFFERING_TOPICS: usize = 16;
@@ -51,7 +49,6 @@ pub struct Member {
     /// Whether the broker can send requests to the client. False for a gRPC client to which its proxy has no open
     /// stream.
     pub(crate) accepts_requests: bool,
-    /// The topics to which the client subscribes in this group.
     pub(crate) topics: Arc<[MemberTopic]>,
 }
 
@@ -88,7 +85,7 @@ impl Member {
         self.address != self.connection.peer()
     }
 
-    /// Removes duplicates. A client that uses several proxies has one entry for each; only the newest is kept.
+    /// A client that uses several proxies has one entry for each. Only the newest is kept.
     pub(crate) fn deduplicated(mut members: Vec<Self>) -> Vec<Self> {
         members.sort_by(|a, b| (&a.client_id, b.seen_ms).cmp(&(&b.client_id, a.seen_ms)));
         members.dedup_by(|a, b| {
@@ -108,7 +105,6 @@ struct ConsumerGroup {
     from_where: Option<ConsumeFromWhere>,
     subscriptions: BTreeMap<String, Arc<Subscription>>,
     members: HashMap<u64, Member>,
-    /// The memory charged for each member's list of topics.
     topic_list_charges: HashMap<u64, Charge>,
     /// By topic and queue id. Only [`ClientRegistry::begins`] fills it.
     start_offsets: HashMap<(String, i32), i64>,
@@ -141,7 +137,6 @@ struct Tables {
     requester_by_connection: HashMap<u64, Arc<str>>,
     /// Connection → the names of its groups, each with the charge for that membership.
     groups_of: HashMap<u64, HashMap<String, Charge>>,
-    /// The memory in use, limited by `maxSubscriptionBytes`.
     bytes: ByteCount,
 }
 
@@ -154,11 +149,10 @@ pub(crate) enum Membership {
     MayKeepOwnOffsets,
 }
 
-/// The connection on which a client has sent a request that expects a reply.
 #[derive(Debug)]
 struct Requester {
     connection: Connection,
-    /// The access key with which it has signed.
+    /// The access key with which the request was signed.
     account: Option<String>,
 }
 
@@ -202,13 +196,12 @@ impl ClientRegistry {
         let is_new = |group: &&String| {
             !group.is_empty() && joined.is_none_or(|joined| !joined.contains_key(*group))
         };
-        // Count the memory of new group memberships.
         let mut added: usize = producers
             .chain(consumers)
             .filter(is_new)
             .map(|group| member_bytes(group))
             .sum();
-        // Add the growth of each topic list and subscription. Only a higher `sub_version` replaces a subscription.
+        // Only a higher `sub_version` replaces a subscription.
         for consumer in &data.consumer_data_set {
             let group = tables.consumers.get(&consumer.group_name);
             let listed = group.and_then(|group| group.topic_list_charges.get(&connection));
@@ -258,7 +251,6 @@ impl ClientRegistry {
             .topic_list_charges
             .insert(connection_id, bytes.charge(topic_list_bytes(data)));
 
-        // Add new subscriptions, and replace those for which the heartbeat has a higher version.
         let topics: HashSet<&String> = data
             .subscription_data_set
             .iter()
@@ -309,7 +301,6 @@ impl ClientRegistry {
             .insert(connection_id, member.clone())
             .map(|before| before.client_id);
         let is_new_id = previous_id.as_ref() != Some(&client);
-        // If the connection has changed its client id, release the previous id.
         if let Some(previous_id) = previous_id.filter(|_| is_new_id) {
             tables.forget_producer_client(&previous_id, connection_id);
         }
@@ -349,8 +340,8 @@ impl ClientRegistry {
             .collect()
     }
 
-    /// Removes all clients without a heartbeat since `EXPIRY_MS`. Returns their connections, which must be closed, each
-    /// with the group that it has left.
+    /// Removes the clients that have sent no heartbeat for `EXPIRY_MS`. Returns their connections, which must be
+    /// closed, each with the group that it has left.
     pub(crate) fn remove_silent(&self, now_ms: i64) -> Vec<(String, Connection)> {
         let mut tables = self.tables.write();
         let mut silent: Vec<(String, Connection)> = Vec::new();
@@ -415,7 +406,6 @@ impl ClientRegistry {
         self.tables.read().consumers.get(group)?.from_where
     }
 
-    /// Whether a group is online, and each of its members gets all messages.
     pub(crate) fn broadcasts(&self, group: &str) -> bool {
         let tables = self.tables.read();
         let model = tables.consumers.get(group).and_then(|group| group.model);
@@ -525,7 +515,6 @@ impl ClientRegistry {
             .insert(connection.id(), client);
     }
 
-    /// The open connection on which a client has sent a request.
     pub(crate) fn requester_connection(&self, client_id: &str) -> Option<Connection> {
         let tables = self.tables.read();
         tables
@@ -535,7 +524,7 @@ impl ClientRegistry {
             .filter(|connection| !connection.is_closed())
     }
 
-    /// Consumer groups online that subscribe a topic.
+    /// The online consumer groups that subscribe to a topic.
     pub fn groups_subscribing(&self, topic: &str) -> Vec<String> {
         let tables = self.tables.read();
         let subscribing = tables
@@ -545,7 +534,7 @@ impl ClientRegistry {
         subscribing.map(|(name, _)| name.clone()).collect()
     }
 
-    /// Consumer groups online.
+    /// The consumer groups that are online.
     pub fn consumer_groups(&self) -> Vec<String> {
         self.tables.read().consumers.keys().cloned().collect()
     }
@@ -555,7 +544,7 @@ impl ClientRegistry {
     pub(crate) fn mismatch(&self, group: &str, topic: &str) -> Option<Mismatch> {
         let tables = self.tables.read();
         let members = tables.consumers.get(group)?.members.values();
-        // The distinct filters of the members. `None` stands for members that do not subscribe to the topic.
+        // `None` stands for members that do not subscribe to the topic.
         let filters = BTreeSet::from_iter(members.map(|member| member.topic(topic)));
         if filters.iter().flatten().count() > 1 {
             Some(Mismatch::Filters)
@@ -616,7 +605,6 @@ impl ConsumerGroup {
         })
     }
 
-    /// The topics to which not all members subscribe with the same filter.
     fn disputed_topics(&self) -> BTreeSet<&str> {
         let mut subscribers = BTreeMap::<&MemberTopic, usize>::new();
         for member in self.members.values() {
