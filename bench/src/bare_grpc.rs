@@ -37,8 +37,8 @@ fn success_reply() -> Vec<u8> {
     })
 }
 
-/// The reply to `ReceiveMessage`. Its ids and receipt handles are about as long as the real proxy's, so that the
-/// client's acknowledgements, which contain them, have a realistic size.
+/// The ids and receipt handles are about as long as the real proxy's, so that the client's acknowledgements, which
+/// contain them, have a realistic size.
 fn receive_reply() -> Vec<u8> {
     let system = wire::SystemProperties {
         message_id: "0".repeat(34),
@@ -87,7 +87,6 @@ pub(crate) async fn serve(listener: TcpListener) -> anyhow::Result<()> {
             let reply = if is_receive { &messages } else { &success };
             answer(request.into_body(), reply.clone())
         });
-        // `run_with_calls` drives the connection and its calls together in this task.
         tokio::spawn(run_with_calls(|executor| {
             http2::Builder::new(executor)
                 .auto_date_header(false)
@@ -96,7 +95,6 @@ pub(crate) async fn serve(listener: TcpListener) -> anyhow::Result<()> {
     }
 }
 
-/// Serves until the process ends.
 pub fn run(options: &BareGrpcOptions) -> anyhow::Result<()> {
     tokio::runtime::Runtime::new()?.block_on(async {
         let listener = minimq_remoting::listen(options.listen)?;

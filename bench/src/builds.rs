@@ -11,7 +11,6 @@ use crate::ratios::{ROUNDS_PER_START, measure_alternately, print_median_ratios, 
 use crate::receive::receive_rate;
 use crate::suite::{Server, TempFolder, run_command_line};
 
-/// The prefilled topic from which the pull and receive (POP) benchmarks consume.
 const BACKLOG_TOPIC: &str = "BenchBacklog";
 
 fn start_broker(options: &BuildsOptions, program: &Path, folder: &str) -> anyhow::Result<Server> {
@@ -19,7 +18,7 @@ fn start_broker(options: &BuildsOptions, program: &Path, folder: &str) -> anyhow
     Server::broker(program, folder, &["brokerName=broker-a"])
 }
 
-/// Sends to `topic` for `seconds`, and returns the throughput in messages a second.
+/// In messages a second.
 pub(crate) fn send_rate(broker: &Server, topic: &str, seconds: f64) -> anyhow::Result<f64> {
     let command_line = format!(
         "minimq-bench send --topic {topic} --addr {} --warmup 0.05 --seconds {seconds}",
@@ -28,7 +27,7 @@ pub(crate) fn send_rate(broker: &Server, topic: &str, seconds: f64) -> anyhow::R
     Ok(run_command_line(&command_line, None)?.0.rate())
 }
 
-/// Adds `prefill` messages to the backlog topic, then pulls the whole topic and returns the report of that pull.
+/// Adds `prefill` messages to the backlog topic, and then pulls the whole topic.
 fn drain(broker: &Server, prefill: u64) -> anyhow::Result<Report> {
     let command_line = format!(
         "minimq-bench pull --topic {BACKLOG_TOPIC} --addr {} --prefill {prefill} --seconds 600",
@@ -37,8 +36,6 @@ fn drain(broker: &Server, prefill: u64) -> anyhow::Result<Report> {
     Ok(run_command_line(&command_line, None)?.0)
 }
 
-/// Measures the throughput of sends, pulls (drains of the backlog) and POP receives, and prints each as a ratio to the
-/// baseline build.
 pub fn run(options: &BuildsOptions) -> anyhow::Result<()> {
     let (mut sends, mut drains, mut receives) = (Vec::new(), Vec::new(), Vec::new());
     for _ in 0..options.starts {

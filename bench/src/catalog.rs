@@ -1,6 +1,5 @@
-//! Benchmarks a large cluster with and without a catalog, the cluster-wide metadata (such as topics) that the name
-//! servers replicate and the brokers apply. Measures the startup of a new broker set (a master and its slaves), the
-//! failover time, and the send throughput.
+//! Benchmarks a large cluster with and without a catalog: the startup of a new broker set, the failover time, and the
+//! send throughput.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::process::Command as Process;
@@ -45,7 +44,6 @@ struct BrokerSet {
     brokers: Vec<Server>,
 }
 
-/// A broker set of one broker that was added to the running cluster, and the time until it served requests.
 struct NewSet {
     name: String,
     broker: Server,
@@ -60,8 +58,7 @@ fn topic_name(number: u32) -> String {
     format!("BenchTopic{number}")
 }
 
-/// Starts a group of name servers that elect masters. The ports are reserved first, since each server needs all
-/// addresses.
+/// The ports are reserved first, since each server needs all addresses.
 fn start_name_servers(options: &CatalogOptions) -> anyhow::Result<Vec<Server>> {
     let (mut reserved, mut peers) = (Vec::new(), Vec::new());
     for id in 0..NAME_SERVERS {
@@ -89,7 +86,7 @@ fn start_name_servers(options: &CatalogOptions) -> anyhow::Result<Vec<Server>> {
 }
 
 impl<'o> Cluster<'o> {
-    /// Starts all servers and creates the topics. Only the sets that will fail over get a slave.
+    /// Only the sets that will fail over get a slave.
     fn start(options: &'o CatalogOptions) -> anyhow::Result<Self> {
         let mut cluster = Self {
             options,
@@ -142,7 +139,6 @@ impl<'o> Cluster<'o> {
         )
     }
 
-    /// Tries the name servers in order, and returns the first successful answer.
     fn ask_name_servers(&self, request: &Command) -> anyhow::Result<Command> {
         let mut answers = self
             .name_servers
@@ -274,8 +270,6 @@ impl<'o> Cluster<'o> {
     }
 }
 
-/// Measures failovers before and after `cluster init`, and then new sets with and without a catalog in turn. Prints a
-/// table.
 pub fn run(options: &CatalogOptions) -> anyhow::Result<()> {
     ensure!(
         options.failovers <= options.sets / 2,
@@ -291,7 +285,6 @@ pub fn run(options: &CatalogOptions) -> anyhow::Result<()> {
             |cluster_name| cluster.add_set(&format!("new-{round}-{cluster_name}"), cluster_name);
         let sets = [add(CLUSTER)?, add(PLAIN_CLUSTER)?];
         ready_ms.push(sets.each_ref().map(|set| set.ready_ms));
-        // `side` is 0 for the set with the catalog, and 1 for the set without.
         sends.extend(measure_alternately(ROUNDS_PER_START, |side| {
             let NewSet { name, broker, .. } = &sets[side];
             send_rate(
@@ -306,6 +299,5 @@ pub fn run(options: &CatalogOptions) -> anyhow::Result<()> {
     let failovers = after.into_iter().zip(before).map(Into::into).collect();
     print_comparison(("failover, ms", "no catalog", failovers))?;
     print_line(format_args!(""))?;
-    // "8×32" means 8 connections with 32 requests in flight each.
     print_median_ratios("a set without a catalog", [("send 1 KiB, 8×32", sends)])
 }

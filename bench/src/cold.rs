@@ -19,12 +19,9 @@ use crate::peer::{Peer, Poller};
 use crate::pull::head_and_body;
 use crate::send;
 
-/// The result of the `cold` benchmark.
 #[derive(Debug)]
 pub struct ColdResult {
-    /// Throughput and latency of the sends.
     pub report: Report,
-    /// Number of old messages that the consumer read during the run.
     pub messages_read: u64,
 }
 
@@ -61,7 +58,6 @@ impl<'l> Reader<'l> {
         self.peer.flush()
     }
 
-    /// Counts the messages in the received answers, and sends each queue's next pull.
     fn handle_answers(&mut self) -> anyhow::Result<()> {
         let Self {
             options,
@@ -81,7 +77,6 @@ impl<'l> Reader<'l> {
                     header?.next_begin_offset
                 }
                 response::PULL_NOT_FOUND => {
-                    // The end of the queue: start again at offset 0.
                     *finished_queues += 1;
                     0
                 }
@@ -107,8 +102,7 @@ impl<'l> Reader<'l> {
     }
 }
 
-/// Appends a pull request to `out`. Its opaque (request id) encodes the queue id, so that the answer identifies the
-/// queue.
+/// The opaque encodes the queue id, so that the answer identifies the queue.
 fn enqueue_pull(
     endpoint: &Endpoint,
     topic: &str,
@@ -122,14 +116,12 @@ fn enqueue_pull(
     out.extend_from_slice(&endpoint.signed(command).to_frame());
 }
 
-/// Removes a store's log and the files of a topic's queues from the page cache, so that reading them accesses the disk.
 fn evict_from_page_cache(store: &Path, topic: &str) -> anyhow::Result<()> {
     for_each_file(store, topic, &|file| {
         Ok(fadvise(file, 0, None, Advice::DontNeed)?)
     })
 }
 
-/// Calls `action` for each file of the commit log and of the topic's consume queues.
 fn for_each_file(
     store: &Path,
     topic: &str,
@@ -155,7 +147,6 @@ fn for_each_file_under(
         .with_context(describe)
 }
 
-/// Runs the load: fills queues, then sends.
 pub fn run(options: &ColdOptions) -> anyhow::Result<ColdResult> {
     let common = &options.common;
     let topic = format!("{}Cold", common.topic);
@@ -194,7 +185,7 @@ pub fn run(options: &ColdOptions) -> anyhow::Result<ColdResult> {
     })
 }
 
-/// Reads old messages until `stop` is set. Returns how many were read.
+/// Returns how many old messages were read.
 fn read_until(options: &ColdOptions, topic: String, stop: &AtomicBool) -> anyhow::Result<u64> {
     let mut reader = Reader::connect(options, topic)?;
     let mut poller = Poller::new()?;
@@ -209,7 +200,6 @@ fn read_until(options: &ColdOptions, topic: String, stop: &AtomicBool) -> anyhow
 }
 
 fn send_options(common: &CommonOptions, topic: &str, rate: Option<u32>) -> SendOptions {
-    // Up to 256 sends in flight.
     let mut options = SendOptions::plain(common, 256);
     (options.common.topic, options.rate) = (topic.to_owned(), rate);
     options

@@ -15,7 +15,6 @@ const MANY_CONNECTIONS: &str = "--connections 1000 --in-flight 1";
 /// Long enough for each of 8,000 queues to get its file, which it does only once.
 const WARMUP_SECONDS: u32 = 3;
 
-/// Prints a row for each comparison, in CPU seconds for a million messages.
 pub fn run(options: &CostsOptions) -> anyhow::Result<()> {
     raise_open_files()?;
     let broker = || {

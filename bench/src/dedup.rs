@@ -1,6 +1,4 @@
-//! Benchmarks broker-side deduplication. A topic with the attribute `dedup.window` drops messages that are sent again
-//! within that time window. Measures what this costs for sends to that topic, and for sends to the broker's other
-//! topics.
+//! Measures what a topic's `dedup.window` costs for sends to that topic, and for sends to the broker's other topics.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -11,7 +9,6 @@ use crate::output::print_line;
 use crate::suite::{Server, TempFolder, median_and_range, report_cells, run_command_line};
 use crate::topic::create_topic;
 
-/// The topic with a deduplication window.
 pub(crate) const DEDUP_TOPIC: &str = "BenchOnce";
 
 /// The rows of the result table: the label, whether the broker has a topic with a window, and the topic to send to.
@@ -25,8 +22,7 @@ pub(crate) fn create_topic_with_window(broker: SocketAddr) -> anyhow::Result<()>
     create_topic(broker, DEDUP_TOPIC, 1, "+dedup.window=120")
 }
 
-/// Starts a new broker and runs the send benchmark against `topic`. `--distinct` makes all bodies differ, so that no
-/// message is dropped as a duplicate.
+/// Starts a new broker. `--distinct` makes all bodies differ, so that no message is dropped as a duplicate.
 fn measure(
     options: &DedupOptions,
     broker_binary: &Path,
@@ -50,15 +46,13 @@ fn measure(
     Ok(run_command_line(&command_line, None)?.0)
 }
 
-/// Measures every row once per round, each time on a new broker, and prints a Markdown table.
 pub fn run(options: &DedupOptions) -> anyhow::Result<()> {
     let mut reports = ROWS.map(|_| Vec::new());
     for round in 0..usize::from(options.rounds) {
         // Start each round at another row, so that the order favours none.
         for row in (0..ROWS.len()).map(|step| (round + step) % ROWS.len()) {
             let (_, has_dedup_topic, topic) = ROWS[row];
-            // `options.baseline` is an optional second broker binary to compare with. It may lack deduplication, so it
-            // runs only the row without a window.
+            // The baseline broker may lack deduplication, so it runs only the row without a window.
             let baseline = options.baseline.as_ref().filter(|_| !has_dedup_topic);
             reports[row].push(measure(
                 options,

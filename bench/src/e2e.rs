@@ -17,13 +17,11 @@ use crate::options::{CommonOptions, E2eOptions, SendOptions};
 use crate::peer::Poller;
 use crate::send::{Phases, Schedule, Senders};
 
-/// Timeout of a long poll.
 const SUSPEND_MS: i64 = 15_000;
 const MAX_MESSAGES_PER_PULL: u16 = 32;
 /// Length of the timestamp at the start of each body.
 const TIMESTAMP_LEN: usize = 8;
 
-/// Runs the benchmark, and reports the end-to-end latencies.
 pub fn run(options: &E2eOptions) -> anyhow::Result<Report> {
     let common = &options.common;
     if common.size < TIMESTAMP_LEN {
@@ -60,13 +58,11 @@ pub fn run(options: &E2eOptions) -> anyhow::Result<Report> {
         if !phases.should_continue(now, &mut receive_meter)? {
             break;
         }
-        // Send the messages that are due. If they have a delivery delay, add it to the timestamp, so that the delay
-        // does not count as latency.
+        // A delivery delay is added to the timestamp, so that it does not count as latency.
         senders.send_due(&mut schedule, now, |scheduled_at| {
             let stamp = (scheduled_at + delay).saturating_duration_since(origin);
             Some(stamp.as_nanos() as u64)
         })?;
-        // Handle answers until the next send is due.
         ready.clear();
         ready.extend(
             poller.wait(
@@ -104,7 +100,7 @@ pub fn run(options: &E2eOptions) -> anyhow::Result<Report> {
     receive_meter.report("end to end")
 }
 
-/// Handles the answer to a pull. Returns its queue and the next offset.
+/// Returns the pull's queue and the next offset.
 fn handle_pull_answer(
     frame: &[u8],
     origin: Instant,
@@ -137,8 +133,7 @@ fn handle_pull_answer(
     ))
 }
 
-/// Appends a long poll of a queue to `out`. The opaque (request id) encodes the queue id, so that the answer identifies
-/// its queue.
+/// The opaque encodes the queue id, so that the answer identifies the queue.
 fn enqueue_pull(
     endpoint: &Endpoint,
     common: &CommonOptions,

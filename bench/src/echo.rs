@@ -19,7 +19,6 @@ use crate::peer::{Peer, Poller};
 /// Poller token of the listener. A connection's token is its index in `peers` plus one.
 const LISTENER: usize = 0;
 
-/// The reference server, with its socket bound and its file open.
 #[derive(Debug)]
 pub struct AppendEcho {
     listener: TcpListener,
@@ -27,12 +26,10 @@ pub struct AppendEcho {
     fdatasync: bool,
     /// The fixed answers with JSON headers, as `[send, pull]`.
     json_answers: [Template; 2],
-    /// The same with binary headers.
     binary_answers: [Template; 2],
 }
 
 impl AppendEcho {
-    /// Binds the socket and opens the file.
     pub fn bind(options: &EchoOptions) -> anyhow::Result<Self> {
         let path = &options.file;
         let file = File::create(path).with_context(|| path.display().to_string())?;
@@ -56,7 +53,6 @@ impl AppendEcho {
         })
     }
 
-    /// The address on which the server listens.
     pub fn address(&self) -> SocketAddr {
         self.listener
             .local_addr()
@@ -76,7 +72,6 @@ impl AppendEcho {
         template.put_with_opaque(request.opaque, out);
     }
 
-    /// Serves connections until `stop` is set.
     pub fn run(self, stop: &AtomicBool) -> anyhow::Result<()> {
         let mut poller = Poller::new()?;
         poller.add(&self.listener, LISTENER)?;
@@ -101,7 +96,6 @@ impl AppendEcho {
                     continue;
                 };
                 if let Some(peer) = slot {
-                    // Treat an error like a closed connection.
                     match self.serve(peer) {
                         Ok(Some(bytes)) => appended |= bytes > 0,
                         Ok(None) | Err(_) => *slot = None,
@@ -124,12 +118,10 @@ impl AppendEcho {
         Ok(())
     }
 
-    /// Handles the data received on a connection. Returns the number of bytes appended; `None` at the end of the
-    /// connection.
+    /// Returns the number of bytes appended, or `None` at the end of the connection.
     fn serve(&self, peer: &mut Peer) -> anyhow::Result<Option<usize>> {
         let mut appended = 0;
         let open = peer.read_batches(|frames, out| {
-            // Bodies of one read go in one write.
             let mut bodies = Vec::new();
             for frame in frames {
                 let request = parse_summary(frame)?;

@@ -37,7 +37,6 @@ impl Endpoint {
         self.credentials.is_some()
     }
 
-    /// Signs a request, if there is an account.
     pub(crate) fn signed(&self, mut request: Command) -> Command {
         if let Some(credentials) = &self.credentials {
             credentials.sign(&mut request);

@@ -32,17 +32,13 @@ use crate::output::print_line;
 use crate::peer::{BlockingClient, Peer, Poller, call_once};
 use crate::suite::{Server, TempFolder};
 
-/// Maximum number of messages in a batch when the queues are filled.
 const MAX_BATCH_MESSAGES: usize = 64;
 /// The broker's limit of 4 MiB, less room for the properties, which count in a batch.
 const MAX_BODY: usize = (4 << 20) - 1024;
 const MESSAGES_PER_PULL: i32 = 32;
-/// Number of times that each comparison is repeated.
 const ROUNDS: i32 = 7;
-/// Number of consumer groups whose filter loops forever.
 const LOOPING_GROUPS: usize = 4;
 
-/// Broker and filter server.
 struct Servers {
     broker: Server,
     filter_server: Server,
@@ -141,7 +137,6 @@ fn pull_request(group: &str, topic: &str, queue: i32, offset: i64, max: i32) -> 
         queue_id: queue,
         queue_offset: offset,
         max_msg_nums: max,
-        // Sets the flags for "has a subscription" and "uses a filter class".
         sys_flag: pull_flag::build(false, false, true, true, false),
         subscription: Some("*"),
         ..PullMessageRequest::default()
@@ -180,7 +175,6 @@ fn fill_queues(options: &FilterOptions, broker: SocketAddr) -> anyhow::Result<()
             let mut records = Vec::new();
             let end = per_queue.min(number + batch);
             for n in number..end {
-                // In RocketMQ's properties, U+0001 separates name and value, and U+0002 separates properties.
                 let properties = format!(
                     "KEYS\u{1}order-{n}\u{2}UNIQ_KEY\u{1}7F0000010A2B0000{n:016X}\u{2}WAIT\u{1}true\u{2}TAGS\u{1}TagA\
                      \u{2}region\u{1}eu-west\u{2}SequenceId\u{1}{n}\u{2}price\u{1}{}.25",
@@ -215,14 +209,11 @@ fn fill_queues(options: &FilterOptions, broker: SocketAddr) -> anyhow::Result<()
     Ok(())
 }
 
-/// The result of reading all messages.
 #[derive(Debug, Clone, Copy)]
 pub struct Drained {
     /// Number of messages passed to the filter.
     pub filtered: u64,
-    /// Number of messages received.
     pub kept: u64,
-    /// Elapsed time.
     pub seconds: f64,
     /// CPU seconds per million filtered messages: (filter server, broker).
     pub cpu: (f64, f64),
@@ -397,7 +388,6 @@ fn latencies_with_looping_filters(
     Ok((alone, with_looping))
 }
 
-/// Formats samples as "median (min to max)".
 fn median_and_range(mut samples: Vec<f64>) -> String {
     samples.sort_by(f64::total_cmp);
     let at = |index: usize| samples.get(index).copied().unwrap_or(f64::NAN);
@@ -522,7 +512,6 @@ fn expression_by_size(options: &FilterOptions, servers: &Servers) -> anyhow::Res
     Ok(())
 }
 
-/// Runs all filter benchmarks, and prints each result as soon as it is available.
 pub fn run(options: &FilterOptions) -> anyhow::Result<()> {
     let servers = Servers::start(options)?;
     print_line(format_args!(

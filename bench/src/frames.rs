@@ -1,6 +1,5 @@
 //! Cheap encoding and decoding of RocketMQ frames for the load generator. A frame is encoded once as a template, and
-//! only its opaque (the request id that the answer repeats) is patched for each use. Received frames are parsed only as
-//! far as needed.
+//! only its opaque is patched for each use. Received frames are parsed only as far as needed.
 
 use anyhow::{Context, bail};
 use memchr::memmem;
@@ -23,7 +22,6 @@ pub const FIRST_OPAQUE: i32 = 1_000_000_000;
 /// Offset of the opaque in a frame with a binary header: lengths, code, language, version.
 const BINARY_OPAQUE_AT: usize = 13;
 
-/// An encoded frame whose opaque is overwritten for each use.
 #[derive(Debug, Clone)]
 pub struct Template {
     bytes: Vec<u8>,
@@ -33,7 +31,7 @@ pub struct Template {
 }
 
 impl Template {
-    /// Encodes a command as a template. The command's opaque is ignored.
+    /// The command's opaque is ignored.
     pub fn new(mut command: Command) -> anyhow::Result<Self> {
         command.opaque = FIRST_OPAQUE;
         let bytes = command.to_frame().to_vec();
@@ -88,7 +86,6 @@ impl Template {
         }
     }
 
-    /// Length of a frame.
     pub fn frame_len(&self) -> usize {
         self.bytes.len()
     }
@@ -105,14 +102,11 @@ pub(crate) fn stamped(request: &Command, number: u32, stamp: u64) -> Command {
     request
 }
 
-/// Builds the requests of a benchmark run.
 #[derive(Debug, Clone, Copy)]
 pub struct RequestFactory {
-    /// Header encoding.
     pub serialize: SerializeType,
     /// Number of queues per topic.
     pub queues: u16,
-    /// Body length in bytes.
     pub size: usize,
 }
 
@@ -125,7 +119,6 @@ impl RequestFactory {
         }
     }
 
-    /// Builds a request that sends `batch` messages.
     pub fn send(&self, topic: &str, queue_id: i32, batch: u32) -> anyhow::Result<Command> {
         self.send_with(topic, queue_id, batch, "")
     }
@@ -174,7 +167,7 @@ impl RequestFactory {
             .with_serialize(self.serialize))
     }
 
-    /// Builds a pull request. With `suspend_ms` it is a long poll.
+    /// With `suspend_ms` it is a long poll.
     pub fn pull(
         &self,
         topic: &str,
@@ -198,7 +191,6 @@ impl RequestFactory {
         Command::request_with(request::PULL_MESSAGE, &header).with_serialize(self.serialize)
     }
 
-    /// Builds a request that creates a topic.
     pub fn create_topic(&self, topic: &str) -> Command {
         let queues = i32::from(self.queues);
         let header = CreateTopicRequest {
@@ -215,7 +207,7 @@ impl RequestFactory {
     }
 }
 
-/// The fixed answer to a send, used by the minimal reference server against which brokers are compared.
+/// The fixed answer of the reference server to a send.
 pub fn send_answer(serialize: SerializeType) -> anyhow::Result<Template> {
     let header = SendMessageResponse {
         msg_id: "7F00000100002A9F0000000000000000",
@@ -274,16 +266,11 @@ fn success_response(serialize: SerializeType) -> Command {
     Command::response(id, 0)
 }
 
-/// The few fields of a frame that the benchmarks need.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FrameSummary<'f> {
-    /// Request or response code.
     pub code: i32,
-    /// The request id.
     pub opaque: u32,
-    /// Header encoding.
     pub serialize: SerializeType,
-    /// The body.
     pub body: &'f [u8],
 }
 
@@ -337,7 +324,6 @@ fn number_after(text: &[u8], key: &[u8]) -> Option<i64> {
     Some(if negative { -number } else { number })
 }
 
-/// Counts the messages in the body of a pull's answer, by the sizes in the records.
 pub fn count_records(mut body: &[u8]) -> u64 {
     let mut count = 0;
     while let Some(size) = body.first_chunk::<4>() {

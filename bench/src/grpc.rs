@@ -208,7 +208,6 @@ impl Channel {
     }
 }
 
-/// Splits a response body into gRPC messages, each prefixed by a compression flag and a length.
 fn split_messages(mut response: Bytes) -> anyhow::Result<Vec<Bytes>> {
     ensure!(!response.is_empty(), "a call has ended without a response");
     let mut messages = Vec::new();

@@ -81,7 +81,6 @@ impl HttpClient {
         let path = format!("/v1/topics/{}/messages", self.topic_and_group);
         let count = count as usize;
         let in_flight = self.connections.len();
-        // In each turn, a connection reads the answer to its last send, and starts the next one.
         for turn in 0..count + in_flight {
             let connection = &mut self.connections[turn % in_flight];
             if turn >= in_flight {

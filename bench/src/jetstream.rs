@@ -78,7 +78,6 @@ impl Nats {
         Ok(())
     }
 
-    /// Requests up to `max_messages` messages, to be delivered within `wait`.
     pub(crate) fn request_messages(
         &mut self,
         max_messages: i32,
@@ -131,7 +130,6 @@ impl Nats {
         }
     }
 
-    /// Calls the JetStream API and waits for its answer.
     pub(crate) fn call(&mut self, subject: &str, request: &Value) -> anyhow::Result<Value> {
         self.send_request(
             &format!("$JS.API.{subject}"),
@@ -181,7 +179,6 @@ impl Nats {
         Self::consumer(addr, stream, group, config)
     }
 
-    /// Creates the durable consumer `group` with `config`, and returns a connection that pulls from it.
     pub(crate) fn consumer(
         addr: SocketAddr,
         stream: &str,

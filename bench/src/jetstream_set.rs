@@ -19,7 +19,6 @@ const IN_FLIGHT_AT_RATE: usize = 4096;
 /// How long new servers may take to form their cluster.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A replicated stream, and how its loads are measured.
 pub(crate) struct Stream {
     pub(crate) leader: SocketAddr,
     /// The processes whose CPU time is reported.
@@ -68,7 +67,6 @@ impl Stream {
         self.delete_consumer().and(report)
     }
 
-    /// Consumes the whole stream.
     pub(crate) fn drain(&self) -> anyhow::Result<Report> {
         let info =
             Nats::connect(self.leader)?.call(&format!("STREAM.INFO.{STREAM}"), &json!({}))?;

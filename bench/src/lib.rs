@@ -17,6 +17,11 @@
 //!
 //! The generator shares the machine with the server that it measures, so it must use little processor time: it has one
 //! thread, allocates nothing for a message, and parses answers only as far as necessary.
+//!
+//! Terms:
+//! - A frame's *opaque* is the request id that the answer repeats.
+//! - "8×32" means 8 connections with 32 requests in flight each.
+//! - A comparison has two *sides*: 0 is the workload, and 1 is its baseline.
 #![forbid(unsafe_code)]
 
 #[doc(hidden)]

@@ -1,4 +1,4 @@
-//! Entry point of `minimq-bench`: parses the command line and runs the chosen benchmark or reference server.
+//! The program `minimq-bench`.
 #![forbid(unsafe_code)]
 
 use std::sync::atomic::AtomicBool;
@@ -15,8 +15,6 @@ fn main() -> anyhow::Result<()> {
     }
 }
 
-/// Runs the subcommand. Most modes print their own output and return early; the others yield a report that is printed
-/// at the end.
 fn run(options: Options) -> anyhow::Result<()> {
     let (report, as_json) = match options.mode {
         Mode::AppendEcho(echo) => {
@@ -47,7 +45,6 @@ fn run(options: Options) -> anyhow::Result<()> {
         Mode::Pull(args) => (pull::run(&args)?, args.common.json),
         Mode::E2e(args) => (e2e::run(&args)?, args.common.json),
         Mode::Cold(args) => {
-            // Measures sends while a consumer reads old messages from disk. `--alone` omits that consumer.
             let outcome = cold::run(&args)?;
             if !args.alone {
                 eprintln!("read meanwhile: {} old messages", outcome.messages_read);

@@ -23,7 +23,6 @@ pub fn cpu_seconds(pid: u32) -> anyhow::Result<f64> {
     Ok((user + system) / TICKS_PER_SECOND)
 }
 
-/// Processor time of several processes together, seconds.
 pub(crate) fn total_cpu_seconds(pids: &[u32]) -> anyhow::Result<f64> {
     pids.iter().copied().map(cpu_seconds).sum()
 }
@@ -50,16 +49,13 @@ fn proc_number(text: &str, name: &str) -> Option<u64> {
 /// Memory of a process, KiB.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Memory {
-    /// Resident anonymous memory.
     pub rss_anon: u64,
-    /// Resident pages of files.
     pub rss_file: u64,
     /// Peak resident set size (`VmHWM`).
     pub peak: u64,
 }
 
 impl Memory {
-    /// Reads the current memory use of a process.
     pub fn of(pid: u32) -> anyhow::Result<Self> {
         let path = format!("/proc/{pid}/status");
         let status = std::fs::read_to_string(&path).context(path)?;
@@ -71,7 +67,6 @@ impl Memory {
         })
     }
 
-    /// Adds up the current memory use of several processes.
     pub(crate) fn total(pids: &[u32]) -> anyhow::Result<Self> {
         let mut total = Self::default();
         for pid in pids {
@@ -96,13 +91,12 @@ pub struct Meter {
     pub messages: u64,
     /// Requests answered with anything but success.
     pub failures: u64,
-    /// Description of the first failure.
     pub first_failure: Option<String>,
     latencies: Histogram<u64>,
 }
 
 impl Meter {
-    /// Starts measuring. `pids` are the server processes whose CPU time and memory should be reported.
+    /// `pids` are the server processes whose CPU time and memory are reported.
     pub fn new(pids: impl IntoIterator<Item = u32>) -> anyhow::Result<Self> {
         let pids = Vec::from_iter(pids);
         Ok(Self {
@@ -130,19 +124,17 @@ impl Meter {
         Ok(())
     }
 
-    /// Records one latency sample.
     pub fn record_latency(&mut self, latency: Duration) {
         let nanos = u64::try_from(latency.as_nanos()).unwrap_or(u64::MAX);
         self.latencies.saturating_record(nanos.max(1));
     }
 
-    /// Counts a failed request. `describe` is called only for the first failure.
+    /// `describe` is called only for the first failure.
     pub fn record_failure(&mut self, describe: impl FnOnce() -> String) {
         self.failures += 1;
         self.first_failure.get_or_insert_with(describe);
     }
 
-    /// Ends the measurement, and returns its results under the name `workload`.
     pub fn report(self, workload: &'static str) -> anyhow::Result<Report> {
         let seconds = self.started.elapsed().as_secs_f64();
         let per_million = |cpu: f64| cpu * 1e6 / (self.messages.max(1)) as f64;
@@ -174,34 +166,26 @@ impl Meter {
 pub struct ServerUsage {
     /// Seconds of processor time for a million messages.
     pub cpu_per_million: f64,
-    /// Bytes written to disk.
     pub(crate) written_bytes: u64,
     /// Memory at the end.
     pub memory: Memory,
 }
 
-/// A run's result.
 #[derive(Debug)]
 pub struct Report {
-    /// Name of the workload.
     pub workload: &'static str,
-    /// Messages counted.
     pub messages: u64,
-    /// Duration in seconds.
     pub seconds: f64,
-    /// Requests answered with anything but success.
     pub failures: u64,
-    /// Description of the first failure.
     pub first_failure: Option<String>,
     /// Latencies in nanoseconds.
     pub latencies: Histogram<u64>,
     /// Seconds of the generator's own processor time for a million messages.
     pub generator_cpu_per_million: f64,
-    /// The server's resource usage, if its process id was given.
+    /// `None` unless the server's process id was given.
     pub server: Option<ServerUsage>,
 }
 
-/// Percentiles in the results.
 const PERCENTILES: [(&str, f64); 5] = [
     ("p50", 50.0),
     ("p90", 90.0),
@@ -248,7 +232,6 @@ impl Report {
         self.latencies.value_at_percentile(percentile) as f64 / 1e3
     }
 
-    /// The report as a JSON object.
     pub fn to_json(&self) -> serde_json::Value {
         let latencies: serde_json::Map<_, _> = PERCENTILES
             .iter()

@@ -1,9 +1,7 @@
-//! The consumer interface that lets one benchmark drive mini-MQ, RocketMQ and NATS JetStream alike. That benchmark
-//! measures consumers that receive messages and acknowledge each individually.
+//! The consumer interface that lets the benchmark `receive` drive mini-MQ, RocketMQ and NATS JetStream alike.
 
 use std::time::Duration;
 
-/// One consumer in a consumer group.
 pub(crate) trait GroupMember: Send {
     /// Receives up to `max_messages` messages, waiting at most `wait`, and returns their number. If `acknowledges` is
     /// set, also queues their acknowledgements, without waiting for the server's answers.

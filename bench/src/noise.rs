@@ -6,7 +6,6 @@ use std::hash::{BuildHasher, RandomState};
 /// spread over eight queues that are compressed separately, each queue's share of one period must exceed that.
 const PERIOD: usize = 1 << 20;
 
-/// A pool of random bytes, from which consecutive slices are taken as message bodies.
 #[derive(Debug)]
 pub(crate) struct RandomBodies {
     bytes: Vec<u8>,

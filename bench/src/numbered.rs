@@ -15,7 +15,6 @@ use tokio::task::JoinSet;
 use crate::options::NumberedOptions;
 use crate::output::print_line;
 
-/// Runs until the input ends.
 pub fn run(options: &NumberedOptions) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
@@ -39,7 +38,6 @@ async fn send_ranges_from_stdin(options: &NumberedOptions) -> anyhow::Result<()>
         let end: u64 = line?.parse()?;
         let mut unsent = first..end;
         let mut sends = JoinSet::new();
-        // Each iteration tops up the sends in flight, and waits for one to complete.
         for confirmed in first..end {
             for number in unsent
                 .by_ref()

@@ -1,5 +1,4 @@
-//! Networking for the load generator: `Peer` is a buffered non-blocking connection that carries RocketMQ frames,
-//! `Poller` lets one thread wait for many of them with epoll, and `BlockingClient` makes simple request-response calls.
+//! The connections of the load generator, and the poller with which one thread waits for many of them.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -23,7 +22,6 @@ const MIN_TLS_READ_SPACE: usize = 16 * 1024;
 
 type TlsStream = rustls::StreamOwned<rustls::ClientConnection, TcpStream>;
 
-/// A non-blocking connection with its input and output buffers.
 #[derive(Debug)]
 pub struct Peer {
     stream: TcpStream,
@@ -38,7 +36,6 @@ pub struct Peer {
 }
 
 impl Peer {
-    /// Uses an existing socket.
     pub fn new(stream: TcpStream) -> anyhow::Result<Self> {
         stream.set_nodelay(true)?;
         stream.set_nonblocking(true)?;
@@ -52,12 +49,11 @@ impl Peer {
         })
     }
 
-    /// Connects without TLS.
     pub fn connect(addr: SocketAddr) -> anyhow::Result<Self> {
         Self::new(connect_blocking(addr)?)
     }
 
-    /// Connects with TLS. Accepts any certificate.
+    /// Accepts any certificate.
     pub(crate) fn connect_with_tls(addr: SocketAddr) -> anyhow::Result<Self> {
         let (tls, stream) = tls_handshake(addr)?.into_parts();
         Ok(Self {
@@ -161,7 +157,6 @@ impl Peer {
     }
 }
 
-/// Whole frames, one after the other.
 #[derive(Debug, Clone)]
 pub struct Frames<'f>(&'f [u8]);
 
@@ -178,7 +173,6 @@ impl<'f> Iterator for Frames<'f> {
     }
 }
 
-/// A connection whose calls block.
 pub(crate) struct BlockingClient<S = TcpStream>(std::io::BufReader<S>);
 
 impl BlockingClient {
@@ -194,7 +188,6 @@ impl BlockingClient<TlsStream> {
 }
 
 impl<S: Read + Write> BlockingClient<S> {
-    /// As `call`, but an answer with a code other than 0 is an error.
     pub(crate) fn call_expecting_success(&mut self, command: &Command) -> anyhow::Result<Command> {
         let answer = self.call(command)?;
         if answer.code != response::SUCCESS {
@@ -212,7 +205,6 @@ impl<S: Read + Write> BlockingClient<S> {
         Ok(self.0.get_mut().write_all(frames)?)
     }
 
-    /// Reads the next answer.
     pub(crate) fn read(&mut self) -> anyhow::Result<Command> {
         let mut input = vec![0; frame::PREFIX_LEN];
         self.0.read_exact(&mut input)?;
@@ -241,7 +233,7 @@ pub(crate) fn connect_blocking(addr: SocketAddr) -> anyhow::Result<TcpStream> {
     Ok(stream)
 }
 
-/// Connects and completes a TLS handshake. Accepts any certificate.
+/// Accepts any certificate.
 pub(crate) fn tls_handshake(addr: SocketAddr) -> anyhow::Result<TlsStream> {
     let mut stream = connect_blocking(addr)?;
     let config = minimq_remoting::ClientTls::default().to_rustls()?;
@@ -258,11 +250,9 @@ pub struct Poller {
     events: Vec<epoll::Event>,
 }
 
-/// Token of the poller's timerfd.
 const TIMER: u64 = u64::MAX;
 
 impl Poller {
-    /// Creates a poller with no sockets.
     pub fn new() -> anyhow::Result<Self> {
         let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
         let timer = timerfd_create(
@@ -279,19 +269,18 @@ impl Poller {
         })
     }
 
-    /// Registers a socket. `wait` reports its events as `token`.
+    /// `wait` reports the socket's events as `token`.
     pub fn add(&self, source: impl AsFd, token: usize) -> anyhow::Result<()> {
         let flags = epoll::EventFlags::IN | epoll::EventFlags::OUT | epoll::EventFlags::ET;
         let data = epoll::EventData::new_u64(token as u64);
         Ok(epoll::add(&self.epoll, source, data, flags)?)
     }
 
-    /// Registers a connection. `wait` reports its events as `token`.
     pub fn add_peer(&self, peer: &Peer, token: usize) -> anyhow::Result<()> {
         self.add(&peer.stream, token)
     }
 
-    /// Waits for at most `limit`. Returns the tokens of the sockets with events.
+    /// Returns the tokens of the sockets with events.
     pub fn wait(&mut self, limit: Duration) -> anyhow::Result<impl Iterator<Item = usize>> {
         // Epoll rounds up to whole milliseconds, so a timer is used for the rest. Whole milliseconds need no timer.
         if !limit.subsec_nanos().is_multiple_of(1_000_000) {

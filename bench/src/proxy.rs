@@ -69,7 +69,6 @@ fn ensure_success(response: &Bytes) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Sends `count` messages, with up to `MAX_IN_FLIGHT` calls open.
 fn send(channel: &mut Channel, count: u64) -> anyhow::Result<()> {
     let (mut started, mut completed, body) = (0, 0, Bytes::from(BODY));
     // A random prefix keeps the message ids unique.
@@ -180,7 +179,6 @@ fn receive(channel: &mut Channel, count: u64) -> anyhow::Result<()> {
             acknowledged += 1;
             continue;
         }
-        // The receive has returned: queue an acknowledgement for each message.
         for frame in response {
             let frame = wire::ReceiveMessageResponse::decode(frame)?;
             if let Some(status) = frame.status {
@@ -428,7 +426,6 @@ pub(crate) fn start_embedded_proxy(
     Ok((server, system))
 }
 
-/// Starts the systems, measures them in alternating rounds, and prints the results.
 pub fn run(options: &ProxyOptions) -> anyhow::Result<()> {
     let start = |name: &str, folder: &str, arguments: &[&str]| {
         start_beside(
@@ -438,7 +435,6 @@ pub fn run(options: &ProxyOptions) -> anyhow::Result<()> {
             arguments,
         )
     };
-    // Start the three systems: a separate proxy, an embedded ("inner") proxy, and the bare server.
     let name_server = start("mqnamesrv", "name-server", &[])?;
     let namesrv_setting = format!("namesrvAddr={}", name_server.addr);
     let broker = Server::broker(
@@ -477,7 +473,6 @@ pub fn run(options: &ProxyOptions) -> anyhow::Result<()> {
             pids: vec![proxy.pid, broker.pid],
         });
     }
-    // Report each system's idle memory, and then measure them in turn.
     for system in &systems {
         system.prepare()?;
         let idle = Memory::of(system.pids[0])?;

@@ -16,7 +16,7 @@ use crate::options::{PullOptions, SendOptions};
 use crate::peer::Poller;
 use crate::send;
 
-/// The progress of one queue. Its pulls carry the opaque (request id) `FIRST_OPAQUE + id`.
+/// The pulls of a queue carry the opaque `FIRST_OPAQUE + id`.
 #[derive(Debug)]
 struct Queue {
     id: i32,
@@ -43,7 +43,6 @@ fn enqueue_pull(
     out.extend_from_slice(&endpoint.signed(command).to_frame());
 }
 
-/// Runs the load: fills the queues, then empties them.
 pub fn run(options: &PullOptions) -> anyhow::Result<Report> {
     let common = &options.common;
     if options.prefill > 0 {
@@ -70,7 +69,7 @@ pub fn run(options: &PullOptions) -> anyhow::Result<Report> {
         })
         .collect();
     let mut meter = Meter::new(common.pids.clone())?;
-    // Send each queue's first pull. Each answer then triggers the next pull, until the queue ends or the time is up.
+    // Each answer triggers the queue's next pull, until the queue ends or the time is up.
     for (number, queue) in queues.iter_mut().enumerate() {
         let peer = number % connections;
         if let Some(peer) = peers.get_mut(peer) {
@@ -122,7 +121,6 @@ pub fn run(options: &PullOptions) -> anyhow::Result<Report> {
 
 /// Parses a frame's header, and returns it with the body, which is not copied.
 pub(crate) fn head_and_body(frame: &[u8]) -> anyhow::Result<(Command, &[u8])> {
-    // A frame is its length (4 bytes), the header's encoding (1) and length (3), the header, and the body.
     let header_len = match frame {
         [_, _, _, _, _, a, b, c, ..] => u32::from_be_bytes([0, *a, *b, *c]) as usize,
         _ => bail!("a frame of {} bytes", frame.len()),

@@ -81,7 +81,6 @@ fn measure_accuracy(options: &QuotasOptions) -> anyhow::Result<()> {
         ("Rate", "send.rate", quota),
         ("Bytes", "send.bytes", quota * BODY_BYTES),
     ] {
-        // The topic has 8 queues. `+key=value` is RocketMQ's syntax for setting an attribute.
         create_topic(addr, topic, 8, &format!("+{key}={limit}"))?;
         let arguments = format!("--topic {topic} --size {BODY_BYTES}");
         let started = Instant::now();
@@ -185,7 +184,6 @@ fn compare(
     ))
 }
 
-/// Runs everything, and prints a table.
 pub fn run(options: &QuotasOptions) -> anyhow::Result<()> {
     print_line(format_args!(
         "| 1 KiB, a quota of {}/s | |\n|---|---|",

@@ -21,7 +21,7 @@ pub(crate) fn measure_alternately<T>(
     let round = |round: u32| {
         let first = round as usize % 2;
         let mut pair = [measure(first)?, measure(1 - first)?];
-        // If side 1 ran first, swap the results, so that index 0 is always side 0.
+        // Index 0 is always side 0.
         pair.rotate_left(first);
         Ok(pair)
     };

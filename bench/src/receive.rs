@@ -1,6 +1,5 @@
-//! Benchmarks POP consumption, in which a received message stays invisible to the group until it is acknowledged or its
-//! invisible time expires. Measures throughput, the lateness of redeliveries, commit log growth, and memory and restart
-//! time with very many unacknowledged messages.
+//! Benchmarks POP consumption: throughput, the lateness of redeliveries, commit log growth, and memory and restart time
+//! with very many unacknowledged messages.
 //!
 //! An external RocketMQ-compatible broker and NATS JetStream can be measured alongside for comparison.
 
@@ -33,7 +32,7 @@ const AN_HOUR: Duration = Duration::from_secs(3600);
 const REDELIVERY: (u64, Duration, Duration) =
     (200, Duration::from_millis(10), Duration::from_secs(5));
 
-/// A consumer that uses RocketMQ's POP requests. Receives carry the opaque (request id) 0, acknowledgements 1.
+/// Receives carry the opaque 0, and acknowledgements 1.
 struct PopConsumer {
     client: BlockingClient,
     group_and_topic: (String, String),
@@ -45,7 +44,7 @@ struct PopConsumer {
 }
 
 impl PopConsumer {
-    /// Reads the next answer. Returns `None` if it answers an acknowledgement.
+    /// `None` for the answer to an acknowledgement.
     fn read(&mut self) -> anyhow::Result<Option<Command>> {
         let answer = self.client.read()?;
         ensure!(
@@ -58,8 +57,6 @@ impl PopConsumer {
         Ok((answer.opaque == 0).then_some(answer))
     }
 
-    /// Queues the acknowledgements for all messages of a POP answer: one batch request, or one request for each
-    /// message.
     fn enqueue_acks(&mut self, header: &PopMessageResponse<'_>) -> anyhow::Result<()> {
         let PopMessageResponse {
             pop_time,
@@ -92,7 +89,6 @@ impl PopConsumer {
                 ..BatchAck::default()
             };
             queue_ack.set_offsets(&offsets);
-            // Only without batches: a request for each message.
             for offset in offsets.into_iter().filter(|_| !self.in_batches) {
                 let extra_info = &ReceiptHandle {
                     pop_time,
@@ -189,7 +185,6 @@ enum ConsumerKind {
     JetStream,
 }
 
-/// A system under test, shown as one row of the result table.
 struct System {
     name: String,
     addr: SocketAddr,
@@ -364,7 +359,6 @@ fn measure_many_in_flight(options: &ReceiveOptions, mut server: Server) -> anyho
     ))
 }
 
-/// Runs everything, and prints a table.
 pub fn run(options: &ReceiveOptions) -> anyhow::Result<()> {
     let start = || {
         Server::broker(

@@ -63,7 +63,6 @@ impl<'a> BrokerSet<'a> {
         self.start_member("master", &[&port, &format!("brokerRole={role}")])
     }
 
-    /// Starts `count` slaves, and waits until they have caught up.
     pub(crate) fn start_slaves_and_sync(
         &self,
         master: &Server,
@@ -85,7 +84,6 @@ fn status(master: SocketAddr) -> anyhow::Result<HaRuntimeInfo> {
     Ok(HaRuntimeInfo::from_json(&answer.body)?)
 }
 
-/// Returns the end offset of a master's commit log.
 pub(crate) fn log_end(master: SocketAddr) -> anyhow::Result<u64> {
     Ok(status(master)?.master_commit_log_max_offset.try_into()?)
 }
@@ -157,7 +155,7 @@ fn measure_catch_up(options: &ReplicationOptions) -> anyhow::Result<(f64, f64)> 
     Ok((rate(catch_up_time), rate(started.elapsed())))
 }
 
-/// Returns a folder's file names, sorted. For commit log files this is offset order.
+/// For commit log files this is offset order.
 pub(crate) fn sorted_names(folder: &Path) -> std::io::Result<Vec<std::ffi::OsString>> {
     let names = std::fs::read_dir(folder)?.map(|entry| Ok(entry?.file_name()));
     let mut names = names.collect::<std::io::Result<Vec<_>>>()?;
@@ -189,7 +187,6 @@ fn copy_files(from: &Path, to: &Path, mut left: u64) -> anyhow::Result<()> {
 /// Runs everything, and prints a table.
 pub fn run(options: &ReplicationOptions) -> anyhow::Result<()> {
     let names = SETUPS.map(|(name, ..)| name).into_iter();
-    // `--also` names running servers that are measured for comparison.
     let names = names.chain(options.also.iter().map(|external| &*external.name));
     let mut rows: Vec<(&str, Vec<Report>)> = names.map(|name| (name, Vec::new())).collect();
     let mut catch_up_rates = Vec::new();

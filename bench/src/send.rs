@@ -17,7 +17,6 @@ use crate::noise::RandomBodies;
 use crate::options::{CommonOptions, SendOptions};
 use crate::peer::{Peer, Poller};
 
-/// The run ends with an error if there is no answer for this time.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A connection with one numbered slot for each request that may be in flight.
@@ -26,7 +25,6 @@ struct Sender {
     peer: Peer,
     /// For each slot, when its request should have been sent.
     scheduled_times: Vec<Instant>,
-    /// Slots without a request in flight.
     free_slots: Vec<u32>,
 }
 
@@ -44,7 +42,6 @@ impl Sender {
     }
 }
 
-/// All connections of a run.
 #[derive(Debug)]
 pub struct Senders {
     senders: Vec<Sender>,
@@ -58,7 +55,6 @@ pub struct Senders {
     templates: Vec<Template>,
     /// Index of the next request's template. Queues and topics are used round-robin.
     next_template: usize,
-    /// Messages per request.
     batch_size: u64,
     random_bodies: Option<RandomBodies>,
     /// With `--distinct`: the counter whose next value is written into each body to make it unique.
@@ -91,7 +87,6 @@ impl Senders {
         // Start at the current time, so that the bodies differ from those of earlier runs.
         let first_number = UNIX_EPOCH.elapsed()?.as_nanos() as u64;
         let (endpoint, requests) = (Endpoint::of(common), RequestFactory::of(common));
-        // In RocketMQ's properties, U+0002 separates pairs, and U+0001 separates a name from its value.
         let timer_property = match (common.delay_ms, common.deliver_ms) {
             (Some(ms), _) => format!("\u{2}TIMER_DELAY_MS\u{1}{ms}"),
             (_, Some(ms)) => format!("\u{2}TIMER_DELIVER_MS\u{1}{ms}"),
@@ -132,7 +127,7 @@ impl Senders {
         Ok(())
     }
 
-    /// Registers the connections with `poller`. Connection `n` gets the token `first + n`.
+    /// Connection `n` gets the token `first + n`.
     pub fn register(&self, poller: &Poller, first: usize) -> anyhow::Result<()> {
         for (number, sender) in self.senders.iter().enumerate() {
             poller.add_peer(&sender.peer, first + number)?;
@@ -140,12 +135,10 @@ impl Senders {
         Ok(())
     }
 
-    /// Number of connections.
     pub fn len(&self) -> usize {
         self.senders.len()
     }
 
-    /// Whether there are no connections.
     pub fn is_empty(&self) -> bool {
         self.senders.is_empty()
     }
@@ -171,7 +164,7 @@ impl Senders {
         if let Some(scheduled_time) = sender.scheduled_times.get_mut(slot as usize) {
             *scheduled_time = scheduled_at;
         }
-        // The slot number goes into the opaque (request id), by which `take_answers` finds the slot again.
+        // The slot number goes into the opaque, by which `take_answers` finds the slot again.
         match stamp.or_else(|| self.body_counter.as_mut()?.next()) {
             Some(stamp) => match self.unsigned_requests.get(next_template) {
                 Some(request) => {
@@ -238,13 +231,12 @@ impl Senders {
         Ok(())
     }
 
-    /// Queues requests until the connection has no free slot.
     fn fill_slots(&mut self, connection: usize) {
         let now = Instant::now();
         while self.try_enqueue(connection, now, None) {}
     }
 
-    /// Handles the answers received on a connection. Returns the number of messages that they confirm.
+    /// Returns the number of messages that the answers confirm.
     pub fn take_answers(&mut self, connection: usize, meter: &mut Meter) -> anyhow::Result<u64> {
         let Some(Sender {
             peer,
@@ -283,7 +275,6 @@ impl Senders {
         Ok(answered)
     }
 
-    /// Writes a connection's queued requests.
     pub fn flush(&mut self, connection: usize) -> anyhow::Result<()> {
         match self.senders.get_mut(connection) {
             Some(sender) => sender.peer.flush(),
@@ -292,7 +283,6 @@ impl Senders {
     }
 }
 
-/// Runs the benchmark: at a fixed rate if the options give one, otherwise in a closed loop.
 pub fn run(options: &SendOptions) -> anyhow::Result<Report> {
     let mut senders = Senders::connect(options)?;
     let mut meter = Meter::new(options.common.pids.clone())?;
@@ -310,7 +300,6 @@ pub fn run(options: &SendOptions) -> anyhow::Result<Report> {
     }
 }
 
-/// The warm-up and the measured part of a run.
 #[derive(Debug)]
 pub struct Phases {
     warmup_end: Instant,
@@ -399,7 +388,6 @@ pub(crate) fn closed_loop(
     }
 }
 
-/// The times at which requests should be sent, at equal intervals.
 #[derive(Debug)]
 pub struct Schedule {
     started: Instant,
@@ -410,7 +398,7 @@ pub struct Schedule {
 }
 
 impl Schedule {
-    /// Starts now, with this many requests per second.
+    /// Starts now. `rate` is in requests a second.
     pub fn new(rate: u32) -> Self {
         Self {
             started: Instant::now(),
@@ -461,12 +449,10 @@ impl Schedule {
     }
 }
 
-/// How long before a request's scheduled time the generator stops sleeping and busy-waits.
 const SPIN_TIME: Duration = Duration::from_micros(60);
 /// Limits the busy-waiting to an eighth of a core.
 const MIN_INTERVAL_FOR_SPIN: Duration = SPIN_TIME.saturating_mul(8);
 
-/// Sends `rate` requests a second while `should_continue` returns true.
 pub(crate) fn open_loop(
     senders: &mut Senders,
     rate: u32,

@@ -1,6 +1,5 @@
-//! The standard benchmark suite. Runs each workload several times against a new broker and against append-echo, a
-//! reference server that only appends requests to a file, then measures an idle broker, and prints a Markdown table.
-//! "8×32" means 8 connections with 32 requests in flight each.
+//! The standard benchmark suite. Runs each workload several times against a new broker and against the reference
+//! server, then measures an idle broker, and prints a Markdown table.
 //!
 //! Also has the helpers with which the other benchmarks start server processes.
 
@@ -20,13 +19,11 @@ use crate::options::{Mode, Options, SuiteOptions};
 use crate::output::print_line;
 use crate::{cold, e2e, pull, send};
 
-/// A workload: its label in the table, and its `minimq-bench` subcommand with arguments.
 struct Row {
     name: &'static str,
     command_line: &'static str,
     /// Whether the broker flushes synchronously, and the reference server calls fdatasync.
     sync_flush: bool,
-    /// Whether the workload also runs against the reference server.
     runs_on_reference: bool,
 }
 
@@ -263,7 +260,7 @@ impl Server {
         Self::start(Self::broker_command(program, &folder, settings)?, folder)
     }
 
-    /// Builds a broker's command line, and creates its store folder.
+    /// Also creates the store's folder.
     pub(crate) fn broker_command(
         program: &Path,
         folder: &TempFolder,
@@ -295,13 +292,11 @@ impl Server {
         )
     }
 
-    /// The server's data folder.
     pub(crate) fn folder(&self) -> &Path {
         &self.folder.0
     }
 }
 
-/// Runs a row's workload against a server. `store` is the server's data folder, if known.
 fn run_row(
     row: &Row,
     options: &SuiteOptions,
@@ -347,7 +342,6 @@ pub(crate) fn run_command_line(line: &str, store: Option<&Path>) -> anyhow::Resu
     Ok((report, old_messages_read))
 }
 
-/// Formats samples as "median (min–max)", with `digits` decimal places.
 pub(crate) fn median_and_range(mut numbers: Vec<f64>, digits: usize) -> String {
     numbers.sort_by(f64::total_cmp);
     let at = |i: usize| numbers.get(i).copied().unwrap_or(0.0);
@@ -370,7 +364,6 @@ pub(crate) fn report_cells(reports: &[Report]) -> String {
     )
 }
 
-/// Runs the suite, and prints each row as soon as it is measured.
 pub fn run(options: &SuiteOptions) -> anyhow::Result<()> {
     print_line(format_args!(
         "| load | server | 1000 messages/s | CPU s a million | p50 µs | p99 µs | p99.9 µs |"
@@ -396,7 +389,6 @@ pub fn run(options: &SuiteOptions) -> anyhow::Result<()> {
             if row.runs_on_reference {
                 let server = Server::append_echo(&options.folder, row.sync_flush)?;
                 let options = SuiteOptions {
-                    // Tells `run_row` that this address is the reference server.
                     yardstick: Some(server.addr),
                     ..options.clone()
                 };

@@ -1,5 +1,5 @@
-//! Benchmarks timers, which are messages scheduled for later delivery: their lateness, their send throughput, a burst
-//! that is due at one instant, and the broker's memory and restart time with very many pending timers.
+//! Benchmarks timers: their lateness, their send throughput, a burst that is due at one instant, and the broker's
+//! memory and restart time with very many pending timers.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -196,8 +196,6 @@ fn measure_many_pending(options: &TimersOptions, mut server: Server) -> anyhow::
     ))
 }
 
-/// Runs all measurements against mini-MQ, and prints a table. If `options.also` names another running broker, it gets a
-/// row for comparison.
 pub fn run(options: &TimersOptions) -> anyhow::Result<()> {
     let start = || {
         Server::broker(

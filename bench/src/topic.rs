@@ -12,8 +12,7 @@ use crate::peer::call_once;
 
 const TOPICS_PER_REQUEST: usize = 1_000;
 
-/// Creates a topic on one broker. Its attributes are given in RocketMQ's syntax, where `+key=value` sets one, as in
-/// `+dedup.window=120`.
+/// Creates a topic on one broker. In `attributes`, `+key=value` sets one, as in `+dedup.window=120`.
 pub(crate) fn create_topic(
     broker: SocketAddr,
     topic: &str,

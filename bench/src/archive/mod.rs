@@ -1,12 +1,7 @@
-//! Benchmarks the archive, to which a broker uploads messages so that they outlive its commit log: the cost for
-//! producers, the read throughput from a folder and from S3, and the broker's memory and startup time as the archive
-//! grows.
+//! Benchmarks the archive: the cost for producers, the read throughput from a folder and from S3, and the broker's
+//! memory and startup time as the archive grows.
 //!
 //! Bodies are random, so compression saves nothing.
-//!
-//! Each benchmark compares a workload with a baseline. `measure_alternately` runs its closure for both in each round,
-//! with `side` 0 for the workload and 1 for the baseline. A `Comparison` is a row of the printed table: the workload's
-//! label, the baseline's label, and both results of each round.
 
 mod prepare;
 mod relay;
@@ -54,8 +49,8 @@ impl ArchiveOptions {
         Ok(broker)
     }
 
-    /// Runs `load`, a subcommand of `minimq-bench` with its arguments. Returns its report and a read throughput in
-    /// MB/s. The latter is meaningful only for the subcommand `cold`, which consumes old messages while it sends.
+    /// Runs `load`, a subcommand of `minimq-bench` with its arguments. Also returns the read throughput in MB/s, which
+    /// only `cold` has.
     fn run_load(&self, addr: SocketAddr, load: &str) -> anyhow::Result<(Report, f64)> {
         let seconds = self.seconds.as_secs_f64();
         let line =
@@ -67,7 +62,7 @@ impl ArchiveOptions {
         ))
     }
 
-    /// Returns the send throughput in thousands of messages a second.
+    /// In thousands of messages a second.
     fn send_rate(&self, addr: SocketAddr, topic: &str) -> anyhow::Result<f64> {
         let (report, _) = self.run_load(addr, &format!("send --random --topic {topic}"))?;
         Ok(report.rate() / 1e3)
@@ -255,7 +250,7 @@ fn compare_with_tiered_store(
     ])
 }
 
-/// Runs the selected benchmarks and prints a table. Skips those whose external server (S3 or RocketMQ) was not given.
+/// Skips the benchmarks whose external server (S3 or RocketMQ) was not given.
 pub fn run(options: &ArchiveOptions) -> anyhow::Result<()> {
     print_comparison_header()?;
     let parts = ArchivePart::value_variants().iter();

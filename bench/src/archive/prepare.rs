@@ -1,5 +1,4 @@
-//! Prepares a broker for the archive benchmarks: creates a topic with a long retention time, which the broker therefore
-//! archives, fills it, and waits until its messages are in the archive only and no longer in the commit log.
+//! Prepares a broker whose messages are in the archive only, and no longer in the commit log.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -15,15 +14,14 @@ use crate::send;
 use crate::timers::parse_send_options;
 use crate::topic::create_topic;
 
-/// The topic with a long retention time. The name is the default of the `cold` benchmark, which reads old messages.
+/// The name is the default of the `cold` benchmark.
 pub(super) const ARCHIVED_TOPIC: &str = "BenchCold";
-/// A broker setting for commit log files of 32 MiB. Retention never deletes the last file, so the log must be pushed
-/// into a new file with *filler*: messages sent to an unrelated topic. Small files need less of it.
+/// Retention never deletes the last file, so the log must be pushed into a new file with *filler*: messages sent to an
+/// unrelated topic. Small files need less of it.
 pub(super) const SMALL_FILES: &str = "mappedFileSizeCommitLog=33554432";
 const FILLER_MESSAGES: u64 = 40_000;
 const WAIT_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Creates the topic with 8 queues and a retention time of 720 hours.
 pub(super) fn create_archived_topic(broker: SocketAddr) -> anyhow::Result<()> {
     create_topic(broker, ARCHIVED_TOPIC, 8, "+reserve.time=720")
 }

@@ -6,8 +6,7 @@ use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// Starts a relay to the HTTP/1.1 `server`, and returns the address that the relay listens on. Its threads run until
-/// the process exits.
+/// Starts a relay to the HTTP/1.1 `server`, and returns its address. Its threads run until the process exits.
 pub(super) fn start(server: SocketAddr, delay: Duration) -> io::Result<SocketAddr> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let addr = listener.local_addr()?;

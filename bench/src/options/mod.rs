@@ -621,11 +621,8 @@ pub struct ProxyOptions {
 /// A server to compare with, which the user has already started.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExternalServer {
-    /// The server's label in the result table.
     pub name: String,
-    /// The server's listen address.
     pub addr: SocketAddr,
-    /// The server's process id.
     pub pid: u32,
     /// Whether the server flushes synchronously.
     pub sync: bool,
