@@ -95,11 +95,7 @@ fn recover(
     progress: &mut dyn FnMut(RecoveryProgress),
 ) -> Result<Recovered, StoreError> {
     let (disk, root) = (&**shared_disk, &config.store_path_root_dir);
-    let folders = LogFolders::from_config(config);
-    for folder in folders.writable() {
-        disk.create_private_folder(folder)
-            .map_err(|error| StoreError::io(folder, "create folder", error))?;
-    }
+    let folders = create_log_folders(disk, config)?;
     let last_run = LastRun::read(disk, config);
     let clean = last_run.stop == StopKind::Clean;
     let checkpoint_file = CheckpointFile::read(disk, root)?;
@@ -127,7 +123,6 @@ fn recover(
     if let Some(at) = truncate_at {
         derived.will_cut(at);
     }
-    // `lost_start` is the range of the oldest files, if they are gone although retention has not deleted them.
     derived.load(clean, &checkpoint)?;
     let queues_end = derived.largest_end().get();
     let lost_start = files
@@ -145,12 +140,7 @@ fn recover(
     let files = Arc::new(files);
     let ever_dispatched = PhysicalOffset(checkpoint.entered_offset.unwrap_or(0));
     let high_watermark = derived.largest_end().max(ever_dispatched);
-    let damaged_ranges = DamageList::load(shared_disk, root)?;
-    if checkpoint.flushed_offset.is_none() {
-        // A checkpoint without this offset was last written by RocketMQ, which may have overwritten the listed damaged
-        // ranges with new records. Forget the list.
-        damaged_ranges.remove(&(0..i64::MAX));
-    }
+    let damaged_ranges = load_damage_list(shared_disk, root, &checkpoint)?;
     // The scan calls this before it rewrites the queue entries of the records from `from` on. A crash during the
     // rewrite could leave an old entry with new filter data in `consumequeue_ext`, or the reverse. Lowering the
     // checkpoint first makes the next recovery repeat the rewrite.
@@ -189,6 +179,29 @@ fn recover(
         confirmed: checkpoint_file.confirmed,
         high_watermark,
     })
+}
+
+fn create_log_folders(disk: &dyn Disk, config: &StoreConfig) -> Result<LogFolders, StoreError> {
+    let folders = LogFolders::from_config(config);
+    for folder in folders.writable() {
+        disk.create_private_folder(folder)
+            .map_err(|error| StoreError::io(folder, "create folder", error))?;
+    }
+    Ok(folders)
+}
+
+fn load_damage_list(
+    disk: &Arc<dyn Disk>,
+    root: &Path,
+    checkpoint: &CheckpointContent,
+) -> Result<DamageList, StoreError> {
+    let damaged_ranges = DamageList::load(disk, root)?;
+    if checkpoint.flushed_offset.is_none() {
+        // A checkpoint without this offset was last written by RocketMQ, which may have overwritten the listed damaged
+        // ranges with new records. Forget the list.
+        damaged_ranges.remove(&(0..i64::MAX));
+    }
+    Ok(damaged_ranges)
 }
 
 /// Fails if log files are missing and one of the log's folders is empty, which is how an unmounted volume looks.
@@ -303,33 +316,7 @@ fn start(
         scanned.queues,
     );
     mark_running(&*disk, config)?;
-    // Only a replicated store has the file `epochs`. Update it in one of two ways:
-    //
-    // - A slave that has not truncated its log saves only the high watermark. On a full disk it starts anyway, and
-    //   writes the value with the next change.
-    // - A master, or a slave after a truncation, has more to save, and does not start if the write fails.
-    let epochs_before_start = epochs.content();
-    let is_slave_without_truncation =
-        |before: &EpochsContent| config.role == StoreRole::Slave && before.cut.is_none();
-    if epochs_before_start
-        .as_ref()
-        .is_some_and(is_slave_without_truncation)
-    {
-        epochs.record_high_watermark(high_watermark, log.max_offset())?;
-    } else if epochs_before_start.is_some() {
-        epochs.update(|content| {
-            // The truncation is done. The next startup must not repeat it on the messages that are appended from now
-            // on.
-            content.cut = None;
-            content.note_shown(high_watermark, log.max_offset());
-            if config.role == StoreRole::Master {
-                // A new epoch: the log may have lost messages that slaves still have, and new ones will take their
-                // offsets.
-                let log = (log.min_offset(), log.max_offset());
-                content.begin_next(Beginning::Start, log);
-            }
-        })?;
-    }
+    let epochs_before_start = update_epochs(config, &epochs, &log, high_watermark)?;
     let (preallocator_threads, threads) = if disk.is_without_threads() {
         preallocator.run_inline();
         (Vec::new(), Vec::new())
@@ -357,6 +344,36 @@ fn start(
         threads: Mutex::new(threads),
         folder_lock: Mutex::new(Some(lock)),
     })
+}
+
+/// Records this start in the file `epochs`, which only a replicated store has. Returns the file's previous content.
+///
+/// - A slave that has not truncated its log saves only the high watermark. On a full disk it starts anyway, and writes
+///   the value with the next change.
+/// - A master, or a slave after a truncation, has more to save, and does not start if the write fails.
+fn update_epochs(
+    config: &StoreConfig,
+    epochs: &Epochs,
+    log: &CommitLog,
+    high_watermark: PhysicalOffset,
+) -> Result<Option<EpochsContent>, StoreError> {
+    let Some(before) = epochs.content() else {
+        return Ok(None);
+    };
+    if config.role == StoreRole::Slave && before.cut.is_none() {
+        epochs.record_high_watermark(high_watermark, log.max_offset())?;
+        return Ok(Some(before));
+    }
+    epochs.update(|content| {
+        // The truncation is done. The next startup must not repeat it on the messages that are appended from now on.
+        content.cut = None;
+        content.note_shown(high_watermark, log.max_offset());
+        if config.role == StoreRole::Master {
+            // A new epoch: the log may have lost messages that slaves still have, and new ones will take their offsets.
+            content.begin_next(Beginning::Start, (log.min_offset(), log.max_offset()));
+        }
+    })?;
+    Ok(Some(before))
 }
 
 /// Opens the checkpoint, and corrects what is no longer true for the recovered log.
