@@ -82,7 +82,12 @@ impl Stream {
 
     /// Creates the cheapest consumer: it acknowledges nothing, and its state is not replicated.
     fn create_consumer(&self, deliver_policy: &str) -> anyhow::Result<Nats> {
-        let config = json!({ "ack_policy": "none", "deliver_policy": deliver_policy, "num_replicas": 1, "mem_storage": true });
+        let config = json!({
+            "ack_policy": "none",
+            "deliver_policy": deliver_policy,
+            "num_replicas": 1,
+            "mem_storage": true,
+        });
         Nats::consumer(self.leader, STREAM, STREAM, config)
     }
 

@@ -89,7 +89,10 @@ fn measure_accuracy(options: &QuotasOptions) -> anyhow::Result<()> {
             flood(options, addr, &arguments, || started.elapsed() < PERIOD)?,
         )?;
     }
-    let group = serde_json::json!({ "groupName": "BenchConsumer", "attributes": { "+consume.rate": quota.to_string() } });
+    let group = serde_json::json!({
+        "groupName": "BenchConsumer",
+        "attributes": { "+consume.rate": quota.to_string() },
+    });
     call_once(
         addr,
         &Command::request(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP)

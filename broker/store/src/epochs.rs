@@ -18,9 +18,9 @@
 //! | `seen` NUMBER | the newest epoch that this store knows |
 //! | `lost` | a power cut may have removed acknowledged messages from the end of the log |
 //! | `epoch` NUMBER OFFSET MARK | the epoch of the log from OFFSET to the OFFSET of the next line, or to the end |
-//! | `member` BROKERID ID | a member of the in-sync set, by `brokerId` and store; only if no name server keeps the set |
+//! | `member` BROKERID ID | a member of the in-sync set and its store; only if no name server keeps the set |
 //! | `cut` OFFSET | the next startup truncates the log at OFFSET |
-//! | `shown` OFFSET | high watermark: consumers have read the log at most up to OFFSET, because slaves lacked the rest |
+//! | `shown` OFFSET | high watermark: consumers have read at most up to OFFSET, because slaves lacked the rest |
 //! | `sum` CRC | CRC-32 of all lines before, 8 hex digits |
 
 use std::fmt::Write;

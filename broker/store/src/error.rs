@@ -116,25 +116,16 @@ pub struct Refusal {
 pub enum AppendError {
     /// MESSAGE_ILLEGAL: the body is longer than `maxMessageSize`.
     #[error("body of {len} bytes is longer than maxMessageSize {max}")]
-    BodyTooLong {
-        len: usize,
-        max: usize,
-    },
+    BodyTooLong { len: usize, max: usize },
     /// MESSAGE_ILLEGAL: the topic is empty, longer than 127 bytes, or not storable.
     #[error("topic of {len} bytes: must have 1 to 127 bytes and no zero byte")]
-    TopicIllegal {
-        len: usize,
-    },
+    TopicIllegal { len: usize },
     /// PROPERTIES_SIZE_EXCEEDED: longer than 32767 bytes.
     #[error("properties of {len} bytes are longer than 32767")]
-    PropertiesTooLong {
-        len: usize,
-    },
+    PropertiesTooLong { len: usize },
     /// MESSAGE_ILLEGAL: after a crash, these properties would look like incompletely written ones.
     #[error("properties are not storable: {reason}")]
-    PropertiesIllegal {
-        reason: &'static str,
-    },
+    PropertiesIllegal { reason: &'static str },
     /// MESSAGE_ILLEGAL: the record (or the batch as a whole) fits into no commit-log file.
     #[error(
         "{len} bytes (with 8 bytes of end mark) do not fit into a commit-log file of {file_size}"
@@ -173,9 +164,7 @@ pub enum ReplicaError {
     },
     /// The data ends inside a record, or inside an end mark.
     #[error("the record at offset {at} is cut short")]
-    CutShort {
-        at: PhysicalOffset,
-    },
+    CutShort { at: PhysicalOffset },
     /// A record with a valid header but a damaged body or damaged properties.
     #[error("the record of {size} bytes at offset {at} is damaged: {reason}")]
     Damaged {
@@ -185,10 +174,7 @@ pub enum ReplicaError {
     },
     /// There is no record, or one that states another offset.
     #[error("no record at offset {at}: {reason}")]
-    NoRecord {
-        at: PhysicalOffset,
-        reason: String,
-    },
+    NoRecord { at: PhysicalOffset, reason: String },
     /// The files of the master's log have another length.
     #[error(
         "the master's commit-log file ends elsewhere than the one here, which has {file_size} bytes: give this broker \

@@ -17,7 +17,11 @@ const ENTRIES_PER_READ: u32 = 1024;
 
 /// Whether an error shows that the disk has lost a file or a part of it.
 pub(super) fn is_data_loss(error: &StoreError) -> bool {
-    matches!(error, StoreError::Io { operation, source, .. } if *operation == "read" || source.kind() == ErrorKind::NotFound)
+    matches!(
+        error,
+        StoreError::Io { operation, source, .. }
+            if *operation == "read" || source.kind() == ErrorKind::NotFound
+    )
 }
 
 /// Store times of keys, by log offset and hash.

@@ -388,7 +388,12 @@ impl Cleaner {
                     if is_expired {
                         tracing::info!(%path, min, reason = "older than fileReservedTime", "commit-log file deleted");
                     } else {
-                        tracing::warn!(%path, min, reason = "the disk is over diskSpaceCleanForciblyRatio", "commit-log file deleted before its time");
+                        tracing::warn!(
+                            %path,
+                            min,
+                            reason = "the disk is over diskSpaceCleanForciblyRatio",
+                            "commit-log file deleted before its time"
+                        );
                     }
                     deleted += 1;
                 }

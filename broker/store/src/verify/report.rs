@@ -71,10 +71,7 @@ pub enum Finding {
         entries: u64,
     },
     /// An index file contradicts itself.
-    IndexFile {
-        path: PathBuf,
-        reason: String,
-    },
+    IndexFile { path: PathBuf, reason: String },
     /// The index lacks a key of a message, but has later keys.
     KeyMissing {
         /// Offset of the record.
