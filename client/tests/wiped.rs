@@ -1,5 +1,7 @@
 //! A broker loses its store, and new messages get the offsets of old ones.
 
+use std::time::Instant;
+
 use futures_util::future::join_all;
 
 use crate::support::applications::writing;
@@ -49,6 +51,13 @@ async fn a_broadcast_member_that_was_stopped_gets_all_new_messages() {
     let before = scene.broadcasting("one").await.run(writing(&seen)).await;
     seen.gets(OLD).await;
     before.unwrap().stop().await.unwrap();
+    // The member knows when it stopped only from its file's modification time, to which it adds 20 ms. No real broker
+    // is wiped and refilled within that time, but one in this process can be.
+    let stopped = Instant::now();
+    WAIT.until_async("the file's time has passed", async || {
+        stopped.elapsed().as_millis() > 40
+    })
+    .await;
     wipe(&mut scene).await;
     let _after = scene
         .broadcasting("one")
