@@ -604,12 +604,13 @@ impl ConsumeQueue {
         Ok(writer.flush_point())
     }
 
-    /// Called in recovery after a sync of the whole file system, so that the next flush skips an unchanged queue.
-    pub(super) fn set_flushed_if_written(&self) {
+    /// Called in recovery after a sync of the file system. If no record was dispatched again, all entries are on disk,
+    /// and the next flush can skip the queue.
+    pub(super) fn set_flushed_if_unchanged(&self) {
         let writer = self.writer.lock();
-        let written = (writer.written == writer.next).then(|| writer.flush_point());
-        drop(writer);
-        if let Some(written) = written {
+        if !writer.recently_used && writer.written == writer.next {
+            let written = writer.flush_point();
+            drop(writer);
             self.set_flushed(written);
         }
     }

@@ -198,6 +198,12 @@ impl Segments {
         let mut opened = self.opened.lock();
         let disk = &self.shared.disk;
         let path = self.path(start);
+        // A file that the cache has merely closed needs no checks.
+        if opened.contains(&start)
+            && let Ok(file) = disk.open(&path)
+        {
+            return Ok(self.cache_file(&mut opened, start, file));
+        }
         if !disk.exists(&path) {
             self.folder_dirty.store(true, Ordering::Release);
             disk.create_folder(&self.folder)

@@ -231,7 +231,7 @@ impl ConsumeQueues {
             && self.segment_io.disk.exists(self.folder())
         {
             self.sync_file_system()?;
-            self.all().iter().for_each(|q| q.set_flushed_if_written());
+            self.all().iter().for_each(|q| q.set_flushed_if_unchanged());
         }
         for lost in queue_list.take_lost() {
             self.get_or_create(&lost.topic, lost.queue_id)

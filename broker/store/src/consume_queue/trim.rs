@@ -196,15 +196,14 @@ impl ConsumeQueue {
     /// is none. A filler is treated like the next message after it.
     fn first_at_or_after(&self, physical_offset: i64, to: i64) -> Result<i64, StoreError> {
         let (mut low, mut high) = (self.stored_min(), to);
-        // Recovery searches near the end of the log, so try the entries in memory first. The oldest of them serves as
-        // the neighbour of the next.
-        let recent = (self.in_memory_from() + 1).max(low)..high;
-        if low < recent.start
-            && (1..=SEARCH_PAGE_ENTRIES).contains(&(recent.end - recent.start))
-            && let Some(found) = self.search_page(physical_offset, recent.clone(), to)?
-            && found > recent.start
+        // Recovery searches near the end of the log, so first try to confine the search to the entries in memory. The
+        // oldest of them only serves as the neighbour of the next.
+        let recent = self.in_memory_from() + 1;
+        if low < recent
+            && let Some((queue_offset, entry)) = self.next_ordered_message(recent..high, to)?
+            && entry.physical_offset < physical_offset
         {
-            return Ok(found);
+            low = queue_offset + 1;
         }
         while low < high {
             if high - low <= SEARCH_PAGE_ENTRIES

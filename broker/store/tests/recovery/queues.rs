@@ -123,6 +123,7 @@ fn rebuilt_queues_survive_a_power_cut_before_their_flush() {
     // The queue is built again. Then the flush of the log writes the checkpoint.
     let store = open_on(&config, &shared);
     assert_eq!(bodies(&store, "old", 0), expected("a", 100));
+    store.queues().get("old", 0).unwrap().write_out().unwrap();
     append(&store, "new", 0, b"one more");
     store.log_store().flush().unwrap();
     store.log_store().checkpoint().write().unwrap();
