@@ -116,7 +116,22 @@ record Load(String address, int rate, int rounds, Duration warmUp, Duration meas
         System.exit(0);
     }
 
+    /** RocketMQ's classic consumer may get its queues only at its first periodic rebalance, after 20 s. */
+    private void awaitConsumer(Client client, Meter meter) throws Exception {
+        long deadline = System.nanoTime() + SEND_TIMEOUT.toNanos();
+        while (meter.takeCounts().latencyNanos().findAny().isEmpty()) {
+            if (System.nanoTime() > deadline) {
+                throw new TimeoutException("the consumer has got no message within " + SEND_TIMEOUT);
+            }
+            client.send(new byte[BODY_BYTES]);
+            Thread.sleep(100);
+        }
+    }
+
     private void measure(Client client, Meter meter) throws Exception {
+        if (hasConsumer()) {
+            awaitConsumer(client, meter);
+        }
         produce(client, warmUp, MAX_WARM_UP_LAG);
         double cpuBefore = cpuSeconds();
         meter.takeCounts();
@@ -128,6 +143,9 @@ record Load(String address, int rate, int rounds, Duration warmUp, Duration meas
 
         long[] latencies = counts.latencyNanos().sorted().toArray();
         long messages = hasConsumer() ? latencies.length : counts.confirmed();
+        if (messages == 0) {
+            fail(new IllegalStateException("no message was counted in a round"));
+        }
         System.out.printf(
             "{\"failures\":0,\"rate\":%s,\"server\":{\"cpu_s_per_million\":%s},\"latency\":{\"p50_us\":%s,\"p99_us\":%s,\"p99.9_us\":%s}}%n",
             messages / seconds, cpu * 1e6 / messages, micros(latencies, 0.5), micros(latencies, 0.99), micros(latencies, 0.999));

@@ -31,7 +31,7 @@ PERCENTILES = ["p50", "p99", "p99.9"]
 # Before the measured time of every round.
 WARM_UP_SECONDS = 2
 # A JVM needs this much of each load to compile its code. With RabbitMQ, only the client runs on one.
-JIT_SECONDS, RABBITMQ_JIT_SECONDS = 24, 7
+JIT_SECONDS, RABBITMQ_JIT_SECONDS = 28, 7
 NATS = "NATS JetStream 2.15"
 # The rows of the table, by their names for --only.
 SYSTEMS = {
@@ -142,14 +142,15 @@ class Bench:
             }
             for system in filter(chosen.__contains__, starts):
                 with starts[system] as cluster:
-                    yield from self.java_rounds(system, cluster, client.value, rocketmq.jars(self.installed))
+                    yield from self.java_rounds(system, cluster, client.value, client.jars(self.installed))
 
     def rabbitmq_jars(self) -> Path:
         return systems.download_jars("rabbitmq.xml", self.installed / "rabbitmq")
 
     def install(self, chosen: list[str]) -> None:
         if any(system.endswith(("-classic", "-grpc")) for system in chosen):
-            rocketmq.jars(self.installed)
+            for client in Client:
+                client.jars(self.installed)
         if NATS_SYSTEMS.intersection(chosen):
             systems.nats_server(self.installed)
         if "kafka" in chosen:

@@ -36,6 +36,9 @@ class Client(Enum):
     CLASSIC = "ClassicLoad"
     GRPC = "GrpcLoad"
 
+    def jars(self, installed: Path) -> Path:
+        return jars(installed) if self is Client.CLASSIC else download_jars("grpc-sdk.xml", installed / "grpc-sdk")
+
 
 def jars(installed: Path) -> Path:
     return download_jars("rocketmq.xml", installed / "rocketmq")

@@ -1,4 +1,4 @@
-<!-- The jars of RocketMQ's servers and of its two Java clients, for replicas.py. -->
+<!-- The jars of RocketMQ's servers and of its classic client, for replicas.py. -->
 <project>
   <modelVersion>4.0.0</modelVersion>
   <groupId>minimq</groupId>
@@ -14,11 +14,6 @@
       <groupId>org.apache.rocketmq</groupId>
       <artifactId>rocketmq-namesrv</artifactId>
       <version>5.5.0</version>
-    </dependency>
-    <dependency>
-      <groupId>org.apache.rocketmq</groupId>
-      <artifactId>rocketmq-client-java</artifactId>
-      <version>5.2.2</version>
     </dependency>
   </dependencies>
 </project>
