@@ -2,8 +2,8 @@
 //! against the stored record.
 //!
 //! A *send* is one request, with a single message or a batch. The sends are processed in *runs*, within which no send
-//! duplicates another. For example, the sends A, B, A, C form the runs A, B and A, C. The second A then finds the first
-//! in the window, or is stored itself if the first has failed.
+//! duplicates another. For example, the sends A, B, A, C form the runs (A, B) and (A, C). The second A then finds the
+//! first in the window, or is stored itself if the first has failed.
 //!
 //! One *step* looks up, appends and indexes a run under one lock, so two connections cannot both store the same
 //! message. Nothing waits under that lock, so a hash match takes three stages:
@@ -159,9 +159,9 @@ impl Dedup {
         candidates
     }
 
-    /// Fails if this broker may no longer be the master. An append would check that itself, but a duplicate is
-    /// acknowledged without one. A full disk is no error here, since a duplicate needs no space; that is why this uses
-    /// the laxer check for metadata writes (`check_journal`).
+    /// Fails if this broker may no longer be the master. An append makes this check itself, but a duplicate is
+    /// acknowledged without an append. A full disk is no error here, since a duplicate needs no space; that is why this
+    /// uses the laxer check for metadata writes (`check_journal`).
     pub(super) fn check_is_master(&self) -> Result<(), Refusal> {
         self.log.check_changes_allowed()?;
         let gate = self.store.log_store().gate();
@@ -169,8 +169,8 @@ impl Dedup {
             .map_err(|error| Refusal::from_append_error(&self.store, &error))
     }
 
-    /// A topic's window, if it is loaded and indexes the log up to where it ended when this broker became master. Later
-    /// messages are indexed as they are appended.
+    /// A topic's window, if it is ready: it is loaded, and covers the whole log that this broker had when it became
+    /// master. Later messages are indexed as they are appended.
     pub(super) fn complete_window<'w>(
         &self,
         windows: &'w Windows,
@@ -237,8 +237,8 @@ impl Appending<'_, '_> {
         self.outcomes.len()..self.messages.len()
     }
 
-    /// The index of the earlier input message that this message duplicates, if that original has not been processed
-    /// yet. An original that has been stored is found through the window instead.
+    /// If this message duplicates an earlier input message that is still unprocessed, returns the index of that
+    /// original. An original that has been stored is found through the window instead.
     fn pending_original(&self, index: usize) -> Option<usize> {
         let original = self.candidates[index].as_ref()?.duplicate_of;
         original.filter(|original| *original >= self.outcomes.len())
@@ -387,7 +387,7 @@ impl Appending<'_, '_> {
     }
 
     /// Stops deduplicating a message's topic if its `dedup.window` was removed since the send was validated. Returns
-    /// whether it was.
+    /// true in that case.
     fn ignore_removed_window(&mut self, index: usize) -> bool {
         let Some(topic) = self.candidates[index]
             .as_ref()

@@ -1,8 +1,8 @@
 //! Deduplicates transactional messages at commit time.
 //!
-//! If a producer retries a transactional send, each attempt stores its own half message. The attempts cannot share one,
-//! because the rollback of one attempt would then cancel the commit of another. Instead, the first commit stores the
-//! message and ends the duplicate transactions.
+//! If a producer retries a transactional send, each attempt stores its own half message. The attempts cannot share a
+//! half message, because the rollback of one attempt would then cancel the commit of another. Instead, the first commit
+//! stores the message and ends the duplicate transactions.
 
 use minimq_protocol::message::MessageView;
 use minimq_protocol::name::TRANS_HALF_TOPIC;

@@ -1,5 +1,5 @@
-//! Confirms that a send is a duplicate: reads the record that its hash has matched, and decides whether that is its
-//! first copy. Only a record that consumers will get, or have got, counts.
+//! Confirms that a send is a duplicate: reads the record with the matching hash, and decides whether that record is the
+//! send's first copy. A record counts only if consumers have got it or will get it.
 
 use minimq_protocol::message::MessageView;
 use minimq_protocol::message_id::OffsetId;
@@ -104,8 +104,8 @@ impl Dedup {
         })
     }
 
-    /// `None` if the record is deleted or unreadable. The send is then stored again, since consumers may not get that
-    /// record either.
+    /// `None` if the record is deleted or unreadable. The send is then stored again, since consumers may be unable to
+    /// read the record too.
     fn record_at(&self, log_offset: i64) -> Option<MessageView> {
         if log_offset < self.store.log().min_offset().get() {
             return None;

@@ -117,8 +117,8 @@ impl WindowLoad {
             }
             self.add_to_window(dedup, &record);
         }
-        // Stop loading each topic whose window starts after even the newest record of this chunk. A short window then
-        // does not wait for the scan of a longer one.
+        // Stop loading a topic if all records of this chunk are older than its window. A short window then does not
+        // wait for the scan of a longer one.
         if let Some(newest_ms) = newest_ms {
             self.window_starts_ms
                 .retain(|_, start_ms| *start_ms <= newest_ms);

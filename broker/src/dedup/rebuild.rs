@@ -31,7 +31,7 @@ use super::{Dedup, window_ms};
 
 const TICK: Duration = Duration::from_millis(250);
 /// Sends wait for a window only this long after its load has started. This is below the 3 s timeout of RocketMQ's
-/// producers, which leaves them time to try another broker.
+/// producers, so they have time to try another broker.
 const MAX_LOAD_WAIT: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
@@ -50,8 +50,8 @@ impl Rebuild {
 }
 
 impl Dedup {
-    /// Whether sends to the topic cannot be checked for duplicates yet: its window is not loaded, or the log is not yet
-    /// indexed up to where it ended when this broker became master.
+    /// Whether sends to the topic cannot be checked for duplicates yet: its window is not loaded, or does not yet cover
+    /// the whole log that this broker had when it became master.
     pub(crate) fn is_loading(&self, topic: &str) -> bool {
         self.window_ms_of(topic).is_some()
             && self.complete_window(&self.windows.lock(), topic).is_none()
@@ -154,14 +154,14 @@ impl Dedup {
         let from = windows.indexed_below;
         let has_existing_windows = windows.iter().any(|(topic, _)| !new_topics.contains(topic));
         drop(windows);
-        // Once a master has indexed the log that it had when it became master, the send path indexes the rest.
+        // Once a master has indexed the log as it was at the start of its term, the send path indexes the rest.
         let is_indexed_by_sends = is_master && from >= self.slaves.end_at_start();
         if has_existing_windows && !is_indexed_by_sends {
             let scanned = self.scan(from..end, |identity, record| {
                 let log_offset = record.physical_offset();
                 let mut windows = self.windows.lock();
-                // Index only records from `indexed_below` on: if this broker has become master during the scan, the
-                // send path has advanced that offset past the records that it has indexed.
+                // Index only records from `indexed_below` on. This broker may have become master during the scan. The
+                // send path has then indexed some records itself, and advanced that offset past them.
                 if log_offset >= windows.indexed_below
                     && windows.get(identity.topic).is_some()
                     && !new_topics.contains(identity.topic)

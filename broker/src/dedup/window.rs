@@ -96,7 +96,7 @@ impl Window {
         for _ in 0..depth {
             index = index.and_then(|index| self.index_of(self.entries[index].previous, index));
         }
-        // The whole entry, since it may lie in two cache lines.
+        // Load the whole entry, since it may lie in two cache lines.
         std::hint::black_box(index.map(|index| self.entries[index]));
     }
 

@@ -41,7 +41,7 @@ impl Windows {
         self.slots * SLOT_BYTES
     }
 
-    /// Keeps a window of the given length for exactly these topics.
+    /// Creates, updates and removes windows, so that exactly these topics have one, of the given length.
     pub(super) fn set_topics(&mut self, lengths_ms: BTreeMap<String, i64>) {
         let is_obsolete = |topic: &str, _: &Window| !lengths_ms.contains_key(topic);
         for topic in self.topics_where(is_obsolete) {

@@ -1,4 +1,4 @@
-//! Counts the waiting messages by kind and topic, as part of what would be lost if this broker were retired now.
+//! Counts the waiting messages by kind and topic, for the report of what would be lost if this broker were retired now.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -53,8 +53,8 @@ impl Census {
 }
 
 impl Waiting {
-    /// Adds the messages that have begun to wait since `census` was last extended, and whose target topic and queue id
-    /// pass `is_included`.
+    /// Adds the messages that have begun to wait since `census` was last extended. `is_included` selects them by target
+    /// topic and queue id.
     pub(crate) fn extend_census(
         &self,
         census: &mut Census,
@@ -98,9 +98,9 @@ impl Waiting {
     fn is_finished(&self, kind: WaitKind, timer: &Timer) -> bool {
         match kind {
             WaitKind::Timers => self.log.tables().timers.contains(timer.offset),
-            // A delay level is delivered in order, so all its entries in the waiting range still wait. For a half
-            // message, the entry's offset tells nothing, because the offset of a copy is marked as ended even while its
-            // transaction is open. `count_record` checks the original's offset instead.
+            // A delay level is delivered in order, so all its entries in the waiting range still wait. A half message
+            // may be a copy made by a check. A copy's offset is marked as ended even while its transaction is open.
+            // `count_record` checks the original's offset instead.
             WaitKind::HalfMessages | WaitKind::DelayLevel(_) => false,
         }
     }

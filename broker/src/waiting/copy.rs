@@ -53,7 +53,7 @@ impl Waiting {
     /// Copies messages of a queue in one batch, and drops those that can never be delivered.
     ///
     /// Delayed messages must be passed one at a time. Within a batch, one append may fail while a later one succeeds,
-    /// and a delay level's progress is a single offset, which cannot represent that gap.
+    /// and a delay level's progress is a single offset, which cannot record such an outcome.
     pub(crate) fn copy_waiting(
         &self,
         queue: &WaitQueue<'_>,
@@ -142,7 +142,7 @@ impl Waiting {
         failure.map_or(Ok(()), Err)
     }
 
-    /// Returns the messages to copy, and the timers whose record is lost or whose topic was deleted.
+    /// Returns the messages to copy, and the timers to drop because their record is lost or their topic was deleted.
     fn read_for_copying<'t>(
         &self,
         queue: &WaitQueue<'_>,

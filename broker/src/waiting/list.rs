@@ -89,7 +89,8 @@ impl Waiting {
         Ok(build_page(messages, Some(after)))
     }
 
-    /// The topic's earliest waiting timers after the cursor that have `key` as their id or as one of their keys.
+    /// The topic's earliest waiting timers after the cursor. Only timers with `key` as their id or among their keys
+    /// count.
     fn find_with_key(&self, key: &str, cursor: &PageCursor) -> Result<BTreeSet<Timer>, Refusal> {
         let finished = &self.log.tables().timers;
         let mut matches = BTreeSet::new();

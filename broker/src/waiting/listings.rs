@@ -1,5 +1,5 @@
-//! Pagination for admin requests that list timers by due time. The timers that a listing has yet to return are cached
-//! between its requests. Otherwise each page would read all earlier timers again.
+//! Pagination for admin requests that list timers by due time. A *listing* is a series of such requests, one for each
+//! page. Its remaining timers are cached between the requests. Otherwise each page would read all earlier timers again.
 
 use std::collections::VecDeque;
 use std::time::Duration;

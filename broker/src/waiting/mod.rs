@@ -8,9 +8,9 @@
 //! - A message is dropped if its topic is deleted, and never reaches a later topic of that name.
 //!
 //! All timers are records in one internal queue, which is divided into *blocks* of `TIMERS_PER_BLOCK` consecutive
-//! offsets. A timer is *finished* once it has been delivered, recalled or moved, and the journal says which are. The
-//! type `Timer` stands for an entry of any queue of waiting messages. Half messages are scheduled by the `transaction`
-//! module.
+//! offsets. A timer is *finished* once it has been delivered, recalled or moved, and the journal records which timers
+//! are finished. Despite its name, the type `Timer` stands for an entry of any queue of waiting messages. Half messages
+//! are scheduled by the `transaction` module.
 
 mod accept;
 mod census;
@@ -91,8 +91,8 @@ impl WaitingState {
             .map(|(why, _)| why.clone())
     }
 
-    /// Records the outcome of an attempt; a transient failure counts as a success. Of consecutive failures, only the
-    /// first is logged, and their count once they end.
+    /// Records the outcome of an attempt; a transient failure counts as a success. In a series of failures, only the
+    /// first is logged. When the series ends, its length is logged.
     pub(crate) fn record_outcome(&self, work: Work, failure: Option<&Refusal>) {
         let Some(refusal) = failure.filter(|refusal| !refusal.is_transient()) else {
             if let Some((problem, count)) = self.problems.lock().remove(&work) {

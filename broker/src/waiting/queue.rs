@@ -1,7 +1,7 @@
 //! Reads the internal queues in which messages wait: one for timers, one for each delay level, and one for half
 //! messages.
 //!
-//! For the first two kinds, a queue entry's tag code holds the due time instead of a tag hash.
+//! For timers and delay levels, a queue entry's tag code holds the due time instead of a tag hash.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -84,7 +84,7 @@ impl<'s> WaitQueue<'s> {
         first.unwrap_or(start).max(start)..end
     }
 
-    /// `None` if the message's record is lost, so that its entry is a filler.
+    /// The log offset of the message at this queue offset. `None` if its record is lost, so that its entry is a filler.
     pub(super) fn log_offset(&self, offset: i64) -> Result<Option<i64>, StoreError> {
         let entry = self.store.reader().checked_entry(&self.queue, offset)?;
         Ok((!entry.is_filler()).then_some(entry.physical_offset))

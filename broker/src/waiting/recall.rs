@@ -4,7 +4,7 @@
 //! through the key index, and marks them as finished.
 //!
 //! The journal records that a timer is finished, but not why. The only way to tell whether it was delivered is to
-//! search the destination topic for the delivered message, whose `Origin` is the copy's offset in the timer queue.
+//! search the destination topic. A delivered message has the timer's queue offset as its `Origin`.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -42,9 +42,8 @@ fn recall_refusal(why: impl std::fmt::Display) -> Refusal {
 }
 
 impl Waiting {
-    /// Recalls the message that the request's handle names by topic, id and due time. Returns the change whose
-    /// durability to await, and the message's id. Repeating a recall before the due time is no error: it finds nothing
-    /// left to finish.
+    /// Recalls the message that the request's handle names by topic, id and due time. Returns the pending change, and
+    /// the message's id. Repeating a recall before the due time is no error: it finds nothing left to finish.
     pub(crate) fn recall(
         &self,
         header: &RecallMessageRequest<'_>,
@@ -91,7 +90,7 @@ impl Waiting {
             }
             let copies = self.find_copies(&handle)?;
             // Finding no copy proves nothing once retention has deleted part of the log: a master with a faster clock
-            // may have delivered the message, and every trace of that may be gone.
+            // may have delivered the message, and the delivered record may have been deleted.
             let may_have_been_due = handle.due_ms - self.clock.now_ms() < MAX_CLOCK_SKEW_MS;
             if copies.is_empty() && may_have_been_due && self.store.log().min_offset().get() > 0 {
                 return Err(recall_refusal(
@@ -174,8 +173,9 @@ impl Waiting {
         Ok(false)
     }
 
-    /// The timer records of the handle's message, including those of retried sends and those left behind by moves. The
-    /// id alone is not enough: a program that sends one message object again gives the same id to different messages.
+    /// The timer records of the message that `handle` names, including those of retried sends and those left behind by
+    /// moves. The id alone is not enough: a program that sends one message object again gives the same id to different
+    /// messages.
     fn find_copies(&self, handle: &RecallHandle) -> Result<Vec<MessageView>, Refusal> {
         let matches_handle = |record: &MessageView| {
             let has = |name, value: &str| record.properties().get(name) == Some(value);

@@ -2,7 +2,8 @@
 //! message on. To free an old file, the master moves its waiting messages to the end of the log, and disk space is
 //! reserved for those copies.
 //!
-//! The journal's last snapshot can be deleted only after a new one is written, so space is reserved for that as well.
+//! The log file with the journal's last snapshot can be deleted only after a new snapshot is written, so space is
+//! reserved for a snapshot as well.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -17,16 +18,16 @@ use super::queue::{WaitKind, WaitQueue};
 
 /// The offset from which the log must be retained.
 ///
-/// It advances when waiting messages are delivered or moved. But a power cut or a failover could lose the records of
-/// that, and the old messages would then be needed again. So a new value stays `pending` until everything that was in
-/// the log when it was computed is durable.
+/// The offset advances when waiting messages are delivered or moved. But a power cut or a failover could lose the new
+/// copies, and the originals would then be needed again. So a new value stays `pending` until the log is durable up to
+/// where it ended when the value was computed.
 #[derive(Debug, Default)]
 pub(super) struct RetainedLog {
     from: i64,
     /// The next value of `from`, and the end of the log when it was computed.
     pending: Option<(i64, i64)>,
-    /// For each queue, `(queue offset, log offset)` of its first waiting message. This cache saves an idle broker from
-    /// reading the queues.
+    /// For each queue, `(queue offset, log offset)` of its first waiting message. With this cache, an idle broker need
+    /// not read the queues.
     first_waiting: HashMap<WaitKind, (i64, i64)>,
 }
 
@@ -48,7 +49,8 @@ impl RetainedLog {
     }
 }
 
-/// Determines the disk space to reserve for what must be rewritten before the oldest log file can be deleted.
+/// The inputs for the size of the disk reserve. The reserve is for rewriting waiting messages and the snapshot, so that
+/// the oldest log file can be deleted.
 #[derive(Debug, Default)]
 pub(super) struct DiskReserve {
     is_any_waiting: AtomicBool,
@@ -56,7 +58,7 @@ pub(super) struct DiskReserve {
 }
 
 impl Waiting {
-    /// Lets retention delete the log up to what the journal and the waiting messages need.
+    /// Lets retention delete more of the log, but no record that the journal or a waiting message still needs.
     pub(crate) fn advance_retention(&self) {
         self.log.advance_retention(
             |len| self.reserve_for_snapshot(len),
@@ -134,8 +136,9 @@ impl Waiting {
             .or_else(|| self.log.slave_deletion_offset())
     }
 
-    /// How full the disk may be for copying the waiting message at this log offset. Any copy may exceed the disk usage
-    /// limit. Only messages in the oldest file may also use the reserve, which is just enough to free one file.
+    /// Which disk space the copy of the waiting message at this log offset may use. Any copy may exceed the disk usage
+    /// limit. Only copies out of the oldest file may also use the reserve, because it is just large enough to free one
+    /// file.
     pub(crate) fn disk_allowance_for_copy(&self, log_offset: i64) -> DiskAllowance {
         let log = self.store.log();
         if self.log.local_deletion_offset().is_some()

@@ -1,5 +1,5 @@
-//! The master's thread that delivers due timers and delayed messages, and moves waiting ones. It sleeps until the next
-//! message is due or a new one arrives.
+//! The master's thread that delivers due timers and delayed messages, and moves those that block the deletion of a log
+//! file. It sleeps until the next message is due or a new one arrives.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -29,8 +29,8 @@ impl Waiting {
             // A new timer wakes this thread only if it is due before `wakes_at`. The next wake time is unknown during a
             // round, so use the maximum: then no timer that is stored meanwhile is missed.
             self.timers.wakes_at.store(i64::MAX, Ordering::SeqCst);
-            // `arrivals` counts the requests to wake this thread. Reading it before the round makes a request during
-            // the round end the following sleep at once.
+            // `arrivals` counts the requests to wake this thread. It is read before the round, so that a request during
+            // the round ends the following sleep at once.
             let seen_arrivals = self.delay.arrivals();
             let started_ms = self.clock.now_ms();
             let next_ms = self.deliver_round(started_ms, &mut timers_busy_since);
@@ -50,7 +50,7 @@ impl Waiting {
     }
 
     /// Processes one batch of due messages, if this broker is master. Returns the Unix time in ms of the next round.
-    /// `timers_busy_since` tracks, across rounds, since when there has been a backlog of due timers.
+    /// `timers_busy_since` keeps, across rounds, the time at which the current backlog of due timers began.
     pub(crate) fn deliver_round(
         &self,
         now_ms: i64,

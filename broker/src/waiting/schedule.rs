@@ -1,6 +1,6 @@
 //! Orders timers by due time. They lie in their queue in arrival order. Memory holds only the earliest timer of each
-//! block; the others are read from the queue when that one is due. So ten million timers take a few megabytes, however
-//! their times are spread.
+//! block; the others are read from the queue when the earliest is due. So ten million timers take a few megabytes,
+//! however their times are spread.
 //!
 //! Each round of delivery goes like this:
 //!
@@ -52,7 +52,7 @@ pub(crate) struct Schedule {
     /// By block number: the block's earliest timer, and the total size of its timers' records.
     blocks: HashMap<i64, (Timer, i64)>,
     bytes: i64,
-    /// The store's count of repaired queue entries when this schedule was last reset.
+    /// How many queue entries the store had repaired when this schedule was last reset.
     corrected_entries: u64,
 }
 

@@ -31,7 +31,7 @@ pub(crate) struct Timers {
     /// Caches for the admin requests that list waiting timers.
     pub(super) listings_by_time: ListingCache<Schedule>,
     pub(super) listings_by_key: ListingCache<BTreeSet<Timer>>,
-    /// When the delivery thread wakes by itself, ms since 1970. It need not be woken for a later timer.
+    /// The Unix time in ms at which the delivery thread will wake by itself. It need not be woken for a later timer.
     pub(crate) wakes_at: AtomicI64,
     /// The number of deliveries in each lateness bucket, plus an overflow bucket.
     pub(crate) lateness_counts: [AtomicU64; LATENESS_BUCKETS_MS.len() + 1],
@@ -73,8 +73,8 @@ impl Waiting {
         //
         // 1. Timers make up less than 7/8 of the log. This is waived if the delivery has failed: the disk may be full,
         //    and then only deleting the oldest file helps.
-        // 2. This broker itself wants to delete the file. If only a slave does, the move just adds to this disk, so
-        //    timers must make up at most half of the log from the first of them on.
+        // 2. This broker itself wants to delete the file. If only a slave does, the move frees nothing on this disk.
+        //    Timers must then make up at most half of the log, measured from the oldest timer on.
         let log = self.store.log();
         let log_bytes = log.max_offset().get() - log.min_offset().get();
         if delivered.is_err() || schedule.bytes() < log_bytes - log_bytes / MIN_GAIN_DIVISOR {
@@ -84,7 +84,7 @@ impl Waiting {
                     || schedule.bytes() * 2 <= self.log.end() - first.log_offset
             };
             if let Some(block) = to_move.first().filter(is_worth_moving).map(Timer::block) {
-                // Some of these timers may be due, their delivery having just failed. Retry the delivery instead of
+                // Some of these timers may be due, if the delivery above has failed. Retry the delivery instead of
                 // moving them: a batch with only timers of the oldest file may use the disk space that is reserved for
                 // freeing that file.
                 let is_overdue = |timer: &mut Timer| delivered.is_err() && timer.due_ms < now_ms;
