@@ -62,7 +62,7 @@ fn start(arguments: &Arguments) -> Result<(), String> {
     )
 }
 
-/// For `--test`.
+/// The checks of the option `--test`.
 fn check_startup(settings: &NamesrvConfig) -> Result<(), String> {
     let folders = [
         settings.kv_config_path.parent(),
@@ -93,8 +93,8 @@ fn load_config(options: &program::Options) -> Result<Config<NamesrvConfig>, Stri
     let sources = options.sources()?;
     let config =
         Config::load_with(&sources, NamesrvConfig::finish, Clock::system()).map_err(error_text)?;
-    // As in RocketMQ, changes at run time are saved to `configStorePath` if that key is set or there is no `-c` file,
-    // and otherwise to the `-c` file.
+    // As in RocketMQ, changes at run time are saved to the `-c` file. They go to `configStorePath` instead if that key
+    // is set, or if there is no `-c` file.
     if options.config_file.is_none() || config.origin("configStorePath") != Origin::Default {
         config.store_in(config.get().config_store_path.clone());
     }
@@ -104,7 +104,7 @@ fn load_config(options: &program::Options) -> Result<Config<NamesrvConfig>, Stri
 async fn serve(config: Arc<Config<NamesrvConfig>>, logging: Logging) -> Result<(), String> {
     let shutdown = Shutdown::new();
     shutdown.on_signals().map_err(error_text)?;
-    // Kept as long as the server runs, because a request may change the log level.
+    // Keep the logging handle as long as the server runs, because a request may change the log level.
     let logging = Arc::new(logging);
     loop {
         let log_handle = logging.clone();

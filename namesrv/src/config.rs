@@ -250,11 +250,11 @@ impl NamesrvConfig {
         Limits {
             connections: self.max_connections,
             idle: Duration::from_secs(self.server_channel_max_idle_time_seconds.into()),
-            // The limit of unsent answers per connection. It can be low, because answers are small or share their body
-            // with answers to other clients.
+            // The limit of unsent answers per connection. It can be low, because an answer is either small or shares
+            // its body with the answers to other clients.
             outbox_bytes: 32 << 20,
-            // Incomplete incoming frames and unsent answers, of all connections together. Each is also capped at a
-            // quarter of the available memory.
+            // The limits of incomplete incoming frames and of unsent answers, for all connections together. Each limit
+            // is also capped at a quarter of the available memory.
             begun_bytes_all: memory::at_most(128 << 20, 4),
             outbox_bytes_all: memory::at_most(256 << 20, 4),
             ..Limits::default()

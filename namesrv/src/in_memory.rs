@@ -25,7 +25,8 @@ pub struct InMemory {
 }
 
 impl InMemory {
-    /// Starts on the current runtime. From now on, all name servers of this thread do their blocking work on it.
+    /// Starts on the current runtime. From now on, all name servers on this thread do their blocking work inline,
+    /// without other threads.
     ///
     /// # Errors
     /// [`StartError`].
@@ -69,7 +70,7 @@ impl InMemory {
         self.consensus.leads()
     }
 
-    /// The broker sets, as far as it has applied the log.
+    /// The state of the broker sets, according to the part of the log that it has applied.
     #[must_use]
     pub fn applied_sets(&self) -> Sets {
         self.consensus.applied_sets()

@@ -1,7 +1,7 @@
 //! The name server. Brokers register here with their topics, and clients ask where a topic is. Routes are only in
-//! memory, and brokers register them again after a restart; the KV configuration and changed settings are on disk.
-//! Name servers exchange no routes. With `enableControllerInNamesrv` they form a Raft group, which elects the brokers'
-//! masters and stores each cluster's catalog of shared settings.
+//! memory, so brokers register again after a restart. Changed settings are on disk, as is the *KV configuration*, a
+//! key-value table that admin tools edit. Name servers exchange no routes. With `enableControllerInNamesrv` they form a
+//! Raft group, which elects the brokers' masters and stores each cluster's catalog of shared settings.
 //!
 //! To read the code, begin with `registry`, which holds the brokers and routes and does no I/O. Continue with
 //! `handler`, which answers requests, and `server`, which starts and stops everything. `consensus` is the Raft group,
@@ -14,6 +14,8 @@
 //!   spread the keys of an ordered topic.
 //! - An *inactive* set is one that the catalog marks as draining or retired.
 //! - An *absent* set has recently lost its last registered broker.
+//! - A *registration* tells a name server a broker's address and topics. A *heartbeat*, or *report*, is a separate
+//!   request, which serves the elections.
 #![forbid(unsafe_code)]
 #![recursion_limit = "256"]
 

@@ -50,9 +50,9 @@ impl State {
             let joining = is_joining
                 .then_some("this name server has no vote yet: it copies the log of the others");
             problems.add(Impact::NotReady, ProblemKind::Elections, joining);
-            // Lacking a leader is only a degradation, since routes are still served. Reporting "not ready" could
-            // deadlock a deployment that starts the next name server only when this one is ready: a majority would
-            // never form.
+            // Without a leader, the name server is only degraded, since routes are still served. Reporting "not ready"
+            // could deadlock a deployment that starts the next name server only when this one is ready: a majority
+            // would never form.
             let leaderless = consensus
                 .leader()
                 .is_none()

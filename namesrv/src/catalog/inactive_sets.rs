@@ -1,7 +1,7 @@
 //! Finds the inactive sets in a catalog. The name server keeps producers away from such a set, even if the set still
 //! registers writable queues.
 //!
-//! Name servers of different releases may decode a value differently. Their replicas cannot diverge because of that,
+//! Name servers of different releases may decode a value differently. Their copies of the catalog still cannot diverge,
 //! since decoded values are used only in answers and never change the replicated state.
 
 use minimq_protocol::Command;
@@ -18,7 +18,7 @@ impl Catalogs {
     }
 
     /// Lists the inactive sets in a header field of `answer`. A proxy keeps a set's queues in its routes while the set
-    /// has no master. This field lets it tell such an outage from a set that was taken out of use.
+    /// has no master. This field tells the proxy whether a set is merely down or was taken out of use.
     pub(crate) fn announce_inactive_sets(&self, answer: Command) -> Command {
         let mut names = Vec::new();
         for cluster in self.clusters() {

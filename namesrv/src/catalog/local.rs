@@ -52,8 +52,8 @@ impl LocalCatalogs {
         }
     }
 
-    /// Adds the names of the clusters that have a catalog to `answer`, which is the answer to a broker registration or
-    /// to a cluster info request.
+    /// Adds the names of the clusters that have a catalog to `answer`, which answers a broker's registration or a
+    /// request for cluster info.
     pub fn announce(&self, answer: Command) -> Command {
         with_catalog_clusters(
             answer,

@@ -5,11 +5,11 @@
 //!
 //! - Each edit raises the catalog's *revision*. A *version* is a catalog's id and a revision; revisions are comparable
 //!   only under the same id.
-//! - A *proposal* edits an existing catalog. To detect conflicts, it names the revision at which each of its keys last
-//!   changed.
-//! - *Staging* uploads a new catalog as a *draft*, in the steps begin, add and publish. The last step replaces the
-//!   cluster's catalog.
-//! - The *followers* of a catalog are the broker sets that poll and apply it, not Raft followers.
+//! - A *proposal* edits an existing catalog. It names the revision at which each of its keys last changed, so that the
+//!   leader can detect conflicts.
+//! - *Staging* uploads a new catalog as a *draft*, in the steps `begin`, `add` and `publish`. The last step replaces
+//!   the cluster's catalog.
+//! - The *followers* of a catalog are the broker sets that poll and apply it. They are not Raft followers.
 
 mod followers;
 mod inactive_sets;

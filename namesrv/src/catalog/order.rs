@@ -1,7 +1,7 @@
-//! Reads and changes order configurations in the catalogs. Each is stored in its topic's entry; if several clusters
-//! have the topic, one entry holds it for all.
+//! Reads and changes order configurations in the catalogs. Each is stored in its topic's entry. If several clusters
+//! have the topic, one of their entries holds the configuration for all.
 //!
-//! A resize changes an ordered topic's queues, and pauses its sends meanwhile.
+//! A *resize* changes an ordered topic's queues, and pauses its sends meanwhile.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -65,7 +65,7 @@ struct CatalogTopic<'c> {
 }
 
 impl Catalogs {
-    /// Prefers an entry with an order configuration.
+    /// If several catalogs have the topic, prefers an entry with an order configuration.
     fn find_topic(&self, topic: &str) -> Option<CatalogTopic<'_>> {
         let all = self.clusters().filter_map(|cluster| {
             let catalog = self.get(cluster)?;
@@ -97,7 +97,7 @@ impl Catalogs {
             })
     }
 
-    /// The queues of an ordered topic at its active sets, even those that are down.
+    /// The queues of an ordered topic at its active sets, including sets that are down.
     pub(crate) fn ordered_queues(&self, topic: &str) -> Vec<QueueData> {
         let Some(CatalogTopic { catalog, entry, .. }) = self
             .find_topic(topic)
@@ -119,9 +119,9 @@ impl Catalogs {
         queues.collect()
     }
 
-    /// Returns the value to store when a tool asks to replace `old` with `requested`: without inactive sets, and
-    /// unchanged if it is only reordered. This is needed because RocketMQ's `updateTopic -c -o true` lists every set of
-    /// the cluster, in arbitrary order.
+    /// Returns the value to store when a tool asks to replace `old` with `requested`. Inactive sets are left out, and
+    /// `old` is kept if `requested` only reorders it. The reason is that RocketMQ's `updateTopic -c -o true` lists
+    /// every set of the cluster, in arbitrary order.
     pub(crate) fn corrected_order(
         &self,
         topic: &str,
@@ -132,7 +132,7 @@ impl Catalogs {
         let Some(CatalogTopic { catalog, entry, .. }) = self.find_topic(topic) else {
             return Ok(requested.to_owned());
         };
-        // Drop inactive sets, except during a resize, whose choice of sets is taken as it is.
+        // Drop inactive sets, except during a resize, which has chosen its sets itself.
         if !entry.is_paused() {
             parts.retain(|part| catalog.state_of(part.set) == SetState::Active);
         }
@@ -162,9 +162,9 @@ impl Catalogs {
             catalog,
             mut entry,
         } = self.find_topic(topic)?;
-        // Add the field `order` to an entry only if all sets that are not retired run a release that supports it. For a
-        // set that has not reported to this leader yet, that is unknown. An operator's change then assumes support,
-        // whereas `Adopt` is postponed.
+        // Add the field `order` to an entry only if all sets that are not retired run a release that supports it. The
+        // release of a set is unknown until the set reports to this leader. Meanwhile an operator's change assumes
+        // support, whereas `Adopt` is postponed.
         let can_be_postponed = matches!(change, OrderChange::Adopt(_));
         let accepts_order_field = |set| {
             catalog.state_of(set) == SetState::Retired

@@ -30,7 +30,7 @@ pub(crate) const REQUEST_CODES: [i32; 4] = [
 pub(super) const MAX_OPEN_READS: usize = 4096;
 const MAX_OPEN_CHANGES: usize = 256;
 const MAX_BODY_BYTES: usize = 1 << 20;
-/// How long a change may queue behind others. Short enough that the client has not timed out when the change is
+/// How long a change may queue behind others. It is short, so that the client is still waiting when the change is
 /// written.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -38,10 +38,10 @@ const QUEUE_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) trait CommandLog {
     fn catalogs(&self) -> &watch::Sender<Catalogs>;
 
-    /// Succeeds if this name server leads, and has applied all that was written before the call.
+    /// Succeeds if this name server leads, and has applied every command written before the call.
     async fn catch_up(&self) -> Result<(), Refusal>;
 
-    /// Succeeds if every name server that gets the log can keep a catalog.
+    /// Succeeds if every name server that receives the log supports catalogs.
     async fn check_members(&self, needs_access_control: bool) -> Result<(), Refusal>;
 
     /// Returns when the command is applied.
@@ -55,7 +55,7 @@ pub(crate) struct CatalogServer {
     read_permits: Semaphore,
     change_permits: Semaphore,
     /// Elections of broker masters go through the same replicated log. Catalog commands are written one at a time, so
-    /// that an election waits for at most one.
+    /// that an election waits for at most one of them.
     write_lock: Mutex<()>,
     followers: watch::Sender<Followers>,
     encoder: UpdateEncoder,
@@ -160,7 +160,7 @@ impl CatalogServer {
         };
         long_poll(log.catalogs(), read.wait_ms, has_changes).await;
         let body = self.encoder.encode(log.catalogs(), cluster, &read).await?;
-        // Check after the long poll, during which a catalog with passwords may have appeared.
+        // Check again after the long poll, because a catalog with passwords may have appeared meanwhile.
         if exists() {
             self.check_access_control(log, header)?;
         }

@@ -16,16 +16,17 @@ pub(super) const MAX_HISTORY: usize = 256;
 
 pub(super) type Key = Arc<str>;
 
-/// A clone is cheap.
+/// The catalogs of all clusters. A clone is cheap.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Catalogs {
     /// Counts the commands that were applied.
     pub(crate) sequence: u64,
     by_cluster: BTreeMap<String, Arc<Catalog>>,
-    /// All clusters share this one slot, so that abandoned drafts do not accumulate.
+    /// All clusters share one draft, so that abandoned drafts do not accumulate.
     draft: Option<Draft>,
-    /// Whether the name servers must authenticate requests for catalogs, which may hold passwords. Set by the first
-    /// command that asks for it. Never reset, because a name server cannot tell whether any secret remains.
+    /// Whether the name servers must authenticate requests for catalogs, which may hold passwords. The first command
+    /// with `needs_access_control` sets this flag. It is never reset, because a name server cannot tell whether any
+    /// secret remains.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) needs_access_control: bool,
 }
@@ -42,7 +43,7 @@ pub(super) struct Catalog {
     pub(super) revision: i64,
     pub(super) entries: BTreeMap<Key, Stored>,
     pub(super) bytes: usize,
-    /// The keys that each of the latest revisions has changed, newest first.
+    /// For each of the latest revisions, newest first, the keys that it changed.
     #[serde(skip)]
     history: VecDeque<Vec<Key>>,
     /// The index behind [`Catalog::keys_with_order`]. Snapshots omit it, so it is built at its first use.
@@ -98,13 +99,13 @@ pub(super) enum Change {
     PublishDraft,
 }
 
-/// A command changed nothing, because another was applied after it had been checked.
+/// A command had no effect, because another one was applied between its validation and its turn.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 #[error("another change of the catalog came first; repeat this one")]
 pub(crate) struct Overtaken;
 
 impl CatalogCommand {
-    /// A lower bound of its size in the log, which is quick to compute.
+    /// A lower bound of the command's size in the log. It is quick to compute.
     pub(crate) fn bytes(&self) -> usize {
         let (Change::Edit(writes) | Change::AddToDraft(writes)) = &self.change else {
             return 0;

@@ -1,5 +1,5 @@
-//! Encodes the answer to a read of a catalog: the changes since the version that the reader knows or, if those are
-//! unavailable, the whole catalog.
+//! Encodes the answer to a read of a catalog: the changes since the reader's version. If those changes are no longer
+//! known, the answer is the whole catalog.
 
 use std::sync::Arc;
 
@@ -105,7 +105,7 @@ impl UpdateEncoder {
     }
 }
 
-/// An incremental update lists the keys that the catalog lacks as removed.
+/// Adds the entries of `keys`. In an incremental update, a key that the catalog lacks is listed as removed.
 fn add_entries<'a>(
     update: &mut Update,
     catalog: &Catalog,

@@ -9,7 +9,8 @@ use minimq_protocol::internal::catalog::setting::Kind;
 use super::state::{Catalog, Catalogs, Key, Stored};
 
 impl Catalogs {
-    /// One [`Content`] for each catalog. `Opaque` keeps the passwords out of debug output.
+    /// The user entries of each catalog. Their values are wrapped in `Opaque`, which keeps the passwords out of debug
+    /// output.
     pub(crate) fn users(&self) -> Vec<Content> {
         let to_keyed_entry = |(key, stored): (&Key, &Stored)| {
             let entry = Entry::new(
@@ -26,7 +27,7 @@ impl Catalogs {
         self.all().map(users_of).collect()
     }
 
-    /// A cheap fingerprint of [`Self::users`]: each catalog's id and the revisions of its user entries.
+    /// A cheap way to notice a change of [`Self::users`]: each catalog's id and the revisions of its user entries.
     pub(crate) fn user_revisions(&self) -> Vec<(String, Vec<i64>)> {
         let revisions = |catalog: &Catalog| {
             (

@@ -35,7 +35,7 @@ use crate::blocking::in_thread;
 
 /// Maximum size of a request other than a snapshot, bytes.
 const MAX_BODY: usize = 4 << 20;
-/// A leader that no quorum has acknowledged for this long is no longer reported as leader. Its peers have started an
+/// A leader is no longer reported as leader once no majority has answered it for this long. Its peers have started an
 /// election by then.
 const QUORUM_TIMEOUT_MS: u64 = 5_000;
 
@@ -131,14 +131,14 @@ impl Consensus {
         }
     }
 
-    /// Returns `None` unless the set `name` has had an election after `epoch`. Otherwise returns the address of its
-    /// last known master, or an empty string if it has none.
+    /// Returns `None` unless the set `name` has had an election after `epoch`. After such an election, returns the
+    /// address of the set's last known master, or an empty string if there is none.
     pub(crate) fn newer_master(&self, name: &str, epoch: &str) -> Option<String> {
         let brokers = self.brokers.lock();
         self.state_machine.read(|sets| {
             let set = sets.get(name)?;
-            // Include the epochs in the brokers' heartbeats: while its own disk hangs, this name server learns of
-            // elections only from those.
+            // Consider the epochs in the brokers' heartbeats too. While this name server's disk hangs, the heartbeats
+            // are its only news of elections.
             let newest = brokers.newest_epoch(name, set);
             let is_newer = epoch.parse().is_ok_and(|epoch: i64| epoch < newest);
             is_newer.then(|| {
@@ -158,9 +158,9 @@ impl Consensus {
         self.brokers.lock().can_fail_over(set)
     }
 
-    /// Whether the sender is a master with an in-sync set that this group has never committed. That can come from a
-    /// name server whose peers were restored from older disks. The master would ignore all lower versions, so it has
-    /// to hand over.
+    /// Whether the sender is a master whose in-sync set has a higher version than this group has committed. That can
+    /// happen after name servers were restored from older disks. The master would ignore this group's lower versions,
+    /// so it has to hand over.
     async fn has_foreign_state(&self, heartbeat: &ReportMemberRequest<'_>) -> bool {
         let is_ahead = || {
             self.state_machine.read(|sets| {
@@ -190,8 +190,8 @@ impl Consensus {
         let committed_member = set.members.get(&heartbeat.broker_id);
         let committed_store = committed_member.map(|member| member.store.as_str());
         // This group does not know the broker, yet the broker has taken part in elections, possibly those of another
-        // Raft group. Two groups must not both elect masters. So give it no role (an empty answer) until this group has
-        // formed, and refuse it if this group has only a minority of the broker's name servers.
+        // Raft group. Two groups must not both elect masters. So give the broker no role (an empty answer) until this
+        // group has formed. After that, refuse it if this group has only a minority of the broker's name servers.
         if committed_store != Some(heartbeat.store_id) && self.may_be_of_other_group(&heartbeat) {
             if self.voter_count() == 0 {
                 return Ok(success.with_header(&ReportMemberResponse::default()));
@@ -206,7 +206,7 @@ impl Consensus {
             }
         }
         // `Twice` means that a broker with the same `brokerId` but another store still counts as alive. If the sender
-        // looks like its replacement, it is not refused, but gets no role until the old broker times out.
+        // seems to have replaced that broker, it is not refused. It merely gets no role until the old broker times out.
         let mut brokers = self.brokers.lock();
         match brokers.hear(&heartbeat, committed_store, self.now_ms()) {
             Err(Refused::Twice { .. }) if brokers.record_duplicate(&heartbeat) => {
@@ -241,8 +241,8 @@ impl Consensus {
                 heartbeat.broker_addr
             );
         }
-        // A broker gets an empty set, and so no role, if its store id differs from the committed one, or if its store
-        // has lost the record of its own election.
+        // A broker gets an empty `BrokerSet`, and so no role, if its store id differs from the committed one, or if its
+        // store has lost the record of its own election.
         let set = if may_take_role {
             set
         } else {
@@ -322,8 +322,8 @@ impl Consensus {
         match header.step {
             step::APPEND => {
                 let rpc = serde_json::from_slice(&request.body)?;
-                // The last index that this member has acknowledged to the leader. If its log is shorter now, as after a
-                // restore, it must rejoin as a new member.
+                // The last index that this member has acknowledged to the leader. If the member's log is shorter now,
+                // as after a restore, the member must rejoin under a new Raft id.
                 let acknowledged_index = request
                     .ext
                     .get(CONFIRMED_FIELD)
@@ -398,7 +398,7 @@ impl Consensus {
     /// The leader, if this name server takes part in a group that can elect masters.
     pub(crate) fn leader(&self) -> Option<ServerId> {
         let metrics = self.working_raft().ok()?.metrics().borrow().clone();
-        // openraft keeps a leader that has lost its majority until it hears of a newer one.
+        // In openraft, a leader that has lost its majority still counts as leader until it hears of a newer one.
         let has_lost_quorum = metrics.current_leader == Some(self.raft_id)
             && metrics
                 .millis_since_quorum_ack
@@ -414,8 +414,8 @@ impl Consensus {
         self.leader() == Some(self.id)
     }
 
-    /// Whether the heartbeats show a master election that this name server has missed because its disk hangs. In that
-    /// state Raft cannot learn of a new leader.
+    /// Whether the heartbeats show a master election that this name server has missed because its disk hangs. While the
+    /// disk hangs, Raft cannot learn of a new leader.
     pub(crate) fn has_missed_election(&self) -> bool {
         if !self.log.is_stalled() {
             return false;
@@ -438,7 +438,7 @@ impl Consensus {
         })
     }
 
-    /// Masters and in-sync sets of the broker sets in the body, or of all.
+    /// The master and in-sync set of each broker set that the request's body names. An empty body means all sets.
     async fn sync_state(&self, request: &Command) -> Result<BrokerReplicasInfo, Refusal> {
         let names: Vec<String> = match &*request.body {
             [] => Vec::new(),

@@ -1,10 +1,10 @@
 //! The Raft election timer, which decides when this name server stands for leader.
 //!
-//! openraft's own timer has fixed timeouts, and each attempt needs new fsyncs, so with slow disks no election would
-//! ever succeed. This timer waits longer if the disk is slow. It also sends the vote requests for the next term itself
-//! (*advance votes*) before it lets openraft start the election. When openraft repeats those requests, the voters have
-//! already fsynced their votes and answer in time. Only the votes that openraft collects count, so safety does not
-//! depend on this module.
+//! openraft's own timer has fixed timeouts, and each attempt at an election needs new fsyncs. With slow disks, no
+//! election would ever succeed. This timer waits longer if the disk is slow. It also sends the vote requests for the
+//! next term itself (*advance votes*) before it lets openraft start the election. When openraft repeats those requests,
+//! the voters have already fsynced their votes and answer in time. Only the votes that openraft collects count, so
+//! safety does not depend on this module.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -20,17 +20,17 @@ use super::{Consensus, Types};
 
 const TICK: Duration = Duration::from_millis(100);
 const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
-/// After this silence the leader is probed, with a request that needs no disk I/O. Its heartbeats normally come every
-/// 750 ms.
+/// A leader that has been silent for this long is probed, with a request that needs no disk I/O. Its heartbeats
+/// normally come every 750 ms.
 const PROBE_AFTER: Duration = Duration::from_secs(1);
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
-/// Delay between the probes of successive followers, so that one wins the election before the next starts.
+/// The followers probe one after another, this far apart, so that one wins the election before the next starts.
 const STAGGER: Duration = Duration::from_millis(300);
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 /// Before its first heartbeat, a winner does three fsyncs: for its own vote, for the record that it has won, and for
 /// its first log entry. The fourth is a margin.
 const FSYNCS_PER_ELECTION: u32 = 4;
-/// The longest sync that is waited for.
+/// The timer allows at most this long for one fsync.
 const MAX_FSYNC_TIME: Duration = Duration::from_secs(5);
 
 #[derive(PartialEq)]
@@ -55,8 +55,8 @@ impl Consensus {
                 is_early_attempt = self.is_leader_gone(raft).await;
             }
             let started = Instant::now();
-            // An attempt before the timer has expired goes ahead only with a majority of advance votes. Otherwise a
-            // partitioned follower would depose a healthy leader.
+            // An early attempt, made before the timer has expired, goes ahead only with a majority of advance votes.
+            // Otherwise a partitioned follower would depose a healthy leader.
             let should_elect = if is_early_attempt {
                 timeout(
                     PROBE_TIMEOUT + self.fsync_allowance(),
@@ -80,9 +80,9 @@ impl Consensus {
         }
     }
 
-    /// Probes the leader, to detect its loss before the timer expires. Done only if some broker has the setting
-    /// `quickFailover`: if one machine hosted both the leader and a master, that master cannot be replaced until there
-    /// is a new leader.
+    /// Probes the leader, to detect its loss before the timer expires. This is done only if some broker has the setting
+    /// `quickFailover`. A lost machine may have hosted both the leader and a master, and that master cannot be replaced
+    /// until there is a new leader.
     async fn is_leader_gone(&self, raft: &Raft<Types>) -> bool {
         let metrics = raft.metrics().borrow().clone();
         let Some(leader) = metrics.current_leader else {
@@ -146,7 +146,7 @@ impl Consensus {
         self.election_timer_start.lock().elapsed() > base_timeout + jitter + self.fsync_allowance()
     }
 
-    /// Asks for the votes of the next term, until a majority has stored them or all have answered.
+    /// Asks for the votes of the next term, and waits until a majority has stored its vote or all voters have answered.
     async fn request_advance_votes(&self, raft: &Raft<Types>) -> AdvanceVoteResult {
         let metrics = raft.metrics().borrow().clone();
         let last_log_id = self.log.read(super::log::Content::last);

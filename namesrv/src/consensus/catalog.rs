@@ -27,7 +27,7 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_millis(1_400);
 const CONFIRM_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The last attempt to confirm the leadership with a quorum. Its outcome is shared by all requests that arrived before
-/// it started.
+/// the attempt started.
 pub(super) struct LeadershipCheck {
     started: Instant,
     outcome: Result<(), Refusal>,
@@ -83,7 +83,7 @@ impl Consensus {
         });
     }
 
-    /// The clusters that have a catalog. Includes catalogs created by log entries that are not applied yet, as happens
+    /// The clusters that have a catalog. A catalog counts even if the log entry that creates it is not applied yet, as
     /// right after a start.
     pub(crate) fn clusters_with_catalog(&self) -> BTreeSet<String> {
         let unapplied = self.state_machine.last_applied().next_index()..;
@@ -109,7 +109,8 @@ impl Consensus {
         change: OrderChange,
     ) -> Result<bool, Refusal> {
         let leader = self.leader().ok_or_else(|| self.no_leader_refusal())?;
-        // The leader returns a sequence number. The change is visible here once the local catalogs have reached it.
+        // The leader returns the value of `Catalogs::sequence` after the change. The change is visible here once the
+        // local catalogs have reached that value.
         let sequence = if leader == self.id {
             self.catalog_server
                 .change_order(self, topic, change)

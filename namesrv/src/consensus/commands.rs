@@ -17,8 +17,8 @@ const HANDOVER_TIMEOUT_MS: i64 = 10_000;
 
 impl Brokers {
     /// Returns the commands that the Raft leader should propose now, given the committed state `sets` and the latest
-    /// heartbeats. For each set, only the first of these that applies: new members, a proposed in-sync set, or a new
-    /// master.
+    /// heartbeats. Each set gets one kind of command at a time. New members come first, then a proposed in-sync set,
+    /// then a new master.
     ///
     /// `listening_since` is when this name server began to receive heartbeats. With `unclean`, a broker outside the
     /// in-sync set may be elected if no other can.
@@ -42,7 +42,7 @@ impl Brokers {
             };
             let changes = self.member_changes(set, brokers, now, listening_since);
             if !changes.is_empty() {
-                // Elections wait for the next round, when these changes are committed.
+                // An election waits for the next round, by which time these changes are committed.
                 commands.extend(changes.into_iter().map(command));
                 continue;
             }
@@ -64,8 +64,9 @@ impl Brokers {
                              messages"
                         );
                     } else if in_sync.len() < brokers[&master].health.min_in_sync() {
-                        // The new master acknowledges nothing until another member joins it. So the absent ones still
-                        // have every acknowledged message, and can be elected if it is lost too.
+                        // The new master has too few in-sync members, and acknowledges nothing until another joins. The
+                        // missing members therefore still have every acknowledged message. Keep them in sync, so that
+                        // they can be elected if the new master is lost too.
                         in_sync.extend(&set.in_sync);
                     }
                     let epoch = next_epoch(set, &heartbeats, may_lose_messages && unclean);
@@ -84,7 +85,8 @@ impl Brokers {
         commands
     }
 
-    /// The new or changed members. If there are none, the master's proposal for the in-sync set.
+    /// The changes that add or update members. If there are none, the change of the in-sync set that the master
+    /// proposes.
     fn member_changes(
         &self,
         set: &BrokerSet,
@@ -117,9 +119,9 @@ impl Brokers {
         }
     }
 
-    /// `decide` makes the regular election, which waits for timeouts. Two cases need not wait: the master is already
-    /// suspected or unhealthy, or all members of a new set have reported. Both are ignored if an administrator has
-    /// named a master, because only `decide` honours that choice.
+    /// `decide` makes the regular election, which waits for timeouts. An early election is possible in two cases: the
+    /// master is already suspected or unhealthy, or all members of a new set have reported. No early election is held
+    /// if an administrator has named a master, because only `decide` honours that choice.
     fn decide_master(
         &self,
         name: &str,
@@ -141,8 +143,8 @@ impl Brokers {
         early.unwrap_or_else(|| decide(set, heartbeats, times, (requested, unclean)))
     }
 
-    /// Holds a set's first election as soon as all expected members have reported. Otherwise that election waits, in
-    /// case a member with a longer log appears.
+    /// Holds a set's first election as soon as all expected members have reported. Without this shortcut, the first
+    /// election waits for a timeout, in case a member with a longer log appears.
     fn elect_first_master_if_all_present(
         &self,
         set: &BrokerSet,
@@ -203,9 +205,9 @@ pub(super) enum NotRemoved {
 }
 
 impl Brokers {
-    /// Handles an administrator's request for another master. Normally returns `None`, and the election follows once
-    /// the current master has handed over or is lost. With `force`, or if the set has never had a master, returns a
-    /// command to commit at once.
+    /// Handles an administrator's request for another master. Normally returns `None`, and the election follows later,
+    /// once the current master has handed over or is lost. With `force`, or if the set has never had a master, returns
+    /// a command to commit at once.
     pub(super) fn request_election(
         &mut self,
         sets: &Sets,
@@ -278,7 +280,7 @@ impl Brokers {
         Ok(None)
     }
 
-    /// If the broker reports again, it joins as a new one.
+    /// Builds the command that removes a member. If the broker reports again, it joins as a new member.
     pub(super) fn removal_command(
         &self,
         sets: &Sets,
@@ -345,8 +347,8 @@ fn log_new_reason(
 /// The next epoch: greater than any that a broker of the set has seen.
 ///
 /// The number also tells the members whether they may discard confirmed messages that the new master lacks. Epochs are
-/// divided into *generations* of equal size, and only a jump to a later generation permits that. With `accepts_loss`,
-/// the result is therefore the first epoch of the next generation.
+/// divided into *generations* of equal size, and discarding is permitted only after a jump to a later generation. With
+/// `accepts_loss`, the result is therefore the first epoch of the next generation.
 fn next_epoch(set: &BrokerSet, heartbeats: &BTreeMap<i64, &Heartbeat>, accepts_loss: bool) -> i64 {
     let newest = heartbeats.values().map(|heartbeat| heartbeat.newest_epoch);
     let newest = newest.fold(set.epoch, i64::max);
@@ -358,8 +360,9 @@ fn next_epoch(set: &BrokerSet, heartbeats: &BTreeMap<i64, &Heartbeat>, accepts_l
 }
 
 impl Broker {
-    /// The change that adds or updates this broker as a member, if needed. A broker with a member's id but a different
-    /// store replaces that member only once `is_warmed_up`, when the member has had time to send a heartbeat.
+    /// The change that adds or updates this broker as a member, if needed. The broker may have a member's id but a
+    /// different store. It then replaces that member only if `is_warmed_up`, which means that the member has had time
+    /// to send a heartbeat.
     fn membership_change(&self, id: i64, set: &BrokerSet, is_warmed_up: bool) -> Option<Change> {
         let known = set.members.get(&id);
         if known == Some(&self.member)
@@ -371,9 +374,10 @@ impl Broker {
         Some(Change::Member { id, member })
     }
 
-    /// The change for this broker's proposed in-sync set, if it is the current master and the proposal is based on the
-    /// current version. Non-members are dropped from the proposal. Even if the rest equals the current in-sync set, the
-    /// change is made: the master proposes only once for each version, and waits for the version to advance.
+    /// The change to the in-sync set that this broker proposes. The broker must be the current master, and its proposal
+    /// must be based on the current version. Non-members are dropped from the proposal. The change is made even if that
+    /// leaves the in-sync set as it is, because the master proposes only once for each version, and waits for the
+    /// version to advance.
     fn in_sync_change(&self, id: i64, set: &BrokerSet) -> Option<Change> {
         let (version, proposed) = self.proposal.as_ref()?;
         let member = set.members.get(&id);

@@ -1,4 +1,4 @@
-//! Compacts the Raft log by the size of its commands. openraft does so only by the number of entries.
+//! Compacts the Raft log when its commands take too many bytes. openraft itself considers only the number of entries.
 
 use std::convert::Infallible;
 
@@ -10,7 +10,7 @@ use super::membership::ROUND_INTERVAL;
 use super::payload::catalog_bytes;
 use super::{Consensus, Types};
 
-/// A snapshot is made when the commands since the last one are this large.
+/// A snapshot is made when the commands since the last snapshot add up to this size.
 const SNAPSHOT_AFTER_BYTES: usize = MAX_CATALOG_BYTES / 2;
 /// When the log is purged after a snapshot, this many bytes of the newest commands are kept, so that a slightly lagging
 /// follower can catch up without the snapshot.
@@ -33,21 +33,22 @@ impl Consensus {
     }
 }
 
-/// The default does nothing.
+/// What to do with the log now. The default is to do nothing.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Compaction {
     pub(super) makes_snapshot: bool,
     pub(super) purges_up_to: Option<u64>,
 }
 
-/// The result of a measurement depends only on the entries up to these two.
+/// Whether the log needs compaction depends only on the entries up to these two positions.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct LogPosition {
     committed: Option<LogId<u64>>,
     snapshot_end: Option<LogId<u64>>,
 }
 
-/// Measuring reads every command, so an unchanged log that was within its limits is not measured again.
+/// Decides when to compact. Measuring the log reads every command. So a log that was within its limits is not measured
+/// again until it changes.
 #[derive(Default)]
 pub(super) struct CompactionPlanner {
     within_limits_at: Option<LogPosition>,
@@ -80,7 +81,7 @@ fn needs_snapshot(content: &Content) -> bool {
         > SNAPSHOT_AFTER_BYTES
 }
 
-/// The index up to which the log can be purged, keeping `KEPT_BYTES` of the commands that the snapshot covers.
+/// The index up to which the log can be purged. Of the commands that the snapshot covers, the newest `KEPT_BYTES` stay.
 fn last_to_purge(content: &Content) -> Option<u64> {
     let mut kept = 0;
     for (index, entry) in content

@@ -1,14 +1,14 @@
 //! Chooses the master of a broker set, as a pure function of the committed state and the brokers' heartbeats. The maps
 //! are keyed by `brokerId`.
 //!
-//! When the master is lost, its successor is the first of these that is alive and electable:
+//! When the master is lost, its successor is the first live and electable broker in this list:
 //!
 //! 1. The administrator's choice, if it is in sync and intact.
 //! 2. The in-sync broker with the most complete intact log, preferably one without recent failures.
 //! 3. If all in-sync brokers are alive but none is intact, the broker with the most complete log.
 //! 4. With `enableElectUncleanMaster`, the broker with the most complete log in any case.
 //!
-//! The last two elections are unclean.
+//! Cases 3 and 4 are unclean elections.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,9 +23,9 @@ pub(super) struct Heartbeat {
     /// Time of arrival, on this name server's clock.
     pub(super) at_ms: i64,
     pub(super) store: String,
-    /// The epoch in which the broker is master or follows one; 0 after a start.
+    /// The epoch in which the broker is master or slave; 0 after a start, until it has a role.
     pub(super) epoch: i64,
-    /// The newest epoch that its store has heard of.
+    /// The newest epoch that the broker's store has recorded.
     pub(super) newest_epoch: i64,
     /// The epoch of the last message in its log.
     pub(super) log_epoch: i64,
@@ -36,14 +36,14 @@ pub(super) struct Heartbeat {
     pub(super) last_write_failure_ms: Option<i64>,
 }
 
-/// For this long after reporting that it cannot write, a broker is avoided as master. Such a master hands over and
-/// restarts, and then looks healthy until its next write fails. Without the penalty, brokers that cannot write would
-/// keep passing the role around.
+/// For this long after reporting that it cannot write, a broker is avoided as master. A master that cannot write hands
+/// over and restarts, and then looks healthy until its next write fails. Without the penalty, brokers that cannot write
+/// would keep passing the role around.
 pub(super) const WRITE_FAILURE_PENALTY_MS: i64 = 30_000;
 
 impl Heartbeat {
-    /// For the master of `set`: whether it has restarted or stepped down. It then has no role (epoch 0), although its
-    /// store has seen the current epoch.
+    /// Whether the sender, which is the master of `set`, has restarted or stepped down. It then has no role (epoch 0),
+    /// although its store has seen the current epoch.
     pub(super) fn has_lost_role(&self, set: &BrokerSet) -> bool {
         self.epoch == 0 && self.newest_epoch >= set.epoch
     }
@@ -114,7 +114,7 @@ pub(super) fn decide(
     alive.retain(|_, heartbeat| {
         times.now - heartbeat.at_ms <= times.heartbeat_timeout && !heartbeat.leaving
     });
-    // Silence means nothing until this name server has listened for a full timeout.
+    // A broker's silence means nothing until this name server has listened for a full timeout.
     let is_warmed_up = times.now - times.listening_since > times.heartbeat_timeout;
     if set.epoch == 0 {
         return if is_warmed_up {
@@ -123,10 +123,10 @@ pub(super) fn decide(
             Decision::Wait
         };
     }
-    // Keep a master that is alive and reports the current epoch (`is_current`). Replace any other at once if it gives
-    // up, and otherwise only when its election is a full timeout ago, because a new master needs time to assume its
-    // role. A master that is alive but has not managed that is `failed`: its disk may be failing, so it is re-elected
-    // only as a last resort.
+    // Keep a master that is alive and reports the current epoch (`is_current`). Replace a master at once if it gives
+    // up. Replace any other only a full timeout after its election, because a new master needs time to assume its role.
+    // A live master that has not assumed it by then is `failed`: its disk may be failing, so it is re-elected only as a
+    // last resort.
     let mut failed = None;
     if let Some(master) = set.master {
         let is_current = alive
@@ -188,8 +188,8 @@ pub(super) fn elect_first(alive: &BTreeMap<i64, &Heartbeat>) -> Decision {
     }
 }
 
-/// Elects the successor of a master among the live in-sync brokers with intact logs. Prefers those without recent write
-/// failures, and other than `failed`, a master that did not assume its role.
+/// Elects the successor of a master among the live in-sync brokers with intact logs. Avoids brokers with recent write
+/// failures, and also `failed`, which is a master that did not assume its role.
 pub(super) fn elect_successor(
     set: &BrokerSet,
     alive: &BTreeMap<i64, &Heartbeat>,
@@ -215,7 +215,7 @@ pub(super) fn elect_successor(
             may_lose_messages: false,
         },
         // All in-sync brokers are back, but none is intact, as after a power cut at all of them. Waiting cannot help,
-        // so elect the most complete log.
+        // so elect the broker with the most complete log.
         None if intact.is_empty() && in_sync.len() == set.in_sync.len() => {
             let Some(best_in_sync) = best_candidate(set, &in_sync, failed) else {
                 return Decision::NoCandidate(NoMasterReason::NoInSyncCandidate);
@@ -243,7 +243,7 @@ fn elect_unclean(master: i64) -> Decision {
     }
 }
 
-/// The electable broker with the most complete log; `failed` only if there is no other.
+/// The electable broker with the most complete log. `failed` is chosen only if there is no other.
 fn best_candidate(
     set: &BrokerSet,
     candidates: &[(i64, &Heartbeat)],

@@ -24,7 +24,8 @@ pub trait Folder: Debug + Send + Sync {
     /// Releases the folder's lock.
     fn unlock(&self) {}
 
-    /// Completes when a sync may begin. A simulated disk cannot block a thread, so it is slow by delaying this.
+    /// Completes when a sync may begin. A simulated disk cannot block a thread, so it imitates a slow sync by delaying
+    /// this future.
     fn before_sync(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
         Box::pin(std::future::ready(()))
     }
@@ -67,8 +68,8 @@ impl RealFolder {
 
 impl Drop for RealFolder {
     fn drop(&mut self) {
-        // Unlock explicitly. Closing releases the lock only with the last copy of the descriptor, and a child process
-        // holds a copy between fork and exec.
+        // Unlock explicitly. Closing releases the lock only when the last copy of the descriptor is closed, and a child
+        // process holds a copy between fork and exec.
         self.unlock();
     }
 }

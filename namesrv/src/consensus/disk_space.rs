@@ -58,7 +58,7 @@ impl DiskSpace {
         Ok(())
     }
 
-    /// Repeats `attempt` until the disk has room for it, or the name server stops. Blocks the thread.
+    /// Repeats `attempt` until the disk has room, or the name server stops. Blocks the thread.
     pub(super) fn retry_while_full(
         &self,
         mut attempt: impl FnMut(FileState) -> io::Result<()>,

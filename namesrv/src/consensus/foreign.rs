@@ -1,10 +1,10 @@
 //! Stops a name server whose Raft log belongs to a different group than its peers' logs, to prevent a split brain.
 //!
 //! A name server that was once started alone has formed a Raft group of its own. If it is later configured with peers
-//! that already have a group, both groups would elect broker masters. From its own log it cannot tell this mistake from
-//! a legitimate expansion of one name server to three. There are two defences:
+//! that already have a group, both groups would elect broker masters. In its own log, this mistake looks the same as a
+//! legitimate expansion from one name server to three. There are two defences:
 //!
-//! - It asks its peers for their groups, and stops if one of those takes precedence (`wait_until_superseded`).
+//! - It asks its peers for their groups, and stops if one of those groups takes precedence (`wait_until_superseded`).
 //! - The peers may be unreachable. So while its group is a minority (`is_minority_of`), it also refuses the heartbeats
 //!   of brokers that another group may have managed (`may_be_of_other_group`).
 
@@ -28,7 +28,7 @@ impl Consensus {
         (1..=all / 2).contains(&self.voter_count())
     }
 
-    /// 0 until the group has formed, which is a moment after Raft has started.
+    /// The number of voters is 0 until the group has formed, which happens a moment after Raft has started.
     pub(super) fn voter_count(&self) -> usize {
         self.raft.get().map_or(0, |raft| {
             let membership = raft.metrics().borrow().membership_config.clone();
@@ -36,9 +36,9 @@ impl Consensus {
         })
     }
 
-    /// Whether another Raft group may have managed this broker, which this group has not yet admitted. That is so if
-    /// the broker has seen an election (its epoch is above 0), although this name server has had no earlier heartbeat
-    /// from its store.
+    /// Whether another Raft group may have managed this broker. The caller has found that this group has not admitted
+    /// it yet. The sign is that the broker has seen an election (its epoch is above 0), although this name server has
+    /// had no earlier heartbeat from its store.
     pub(super) fn may_be_of_other_group(&self, heartbeat: &ReportMemberRequest<'_>) -> bool {
         let brokers = self.brokers.lock();
         let set = brokers.sets.get(heartbeat.broker_name);

@@ -6,11 +6,12 @@
 //! | a master whose disk is slow | asked to hand its role over to a slave |
 //! | a slave whose disk is slow | reported to its master, which drops it from the in-sync set if enough others remain |
 //!
-//! Any problem also counts as a *write failure*: for `WRITE_FAILURE_PENALTY_MS`, `can_write` is false for that member,
-//! and elections avoid it.
+//! Each of these problems also counts as a *write failure*: for `WRITE_FAILURE_PENALTY_MS`, `can_write` is false for
+//! that member, and elections avoid it.
 //!
-//! A member counts as unhealthy only compared with healthy ones, because no failover helps if all have the same
-//! problem. A false positive loses no messages, because the new master first waits for its lease to expire.
+//! A member counts as unhealthy only in comparison with healthy members, because no failover helps if all have the same
+//! problem. Replacing a healthy master by mistake loses no messages, because the new master takes over only when the
+//! old one can no longer accept sends.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +24,7 @@ use super::decide::{Decision, WRITE_FAILURE_PENALTY_MS, elect_successor};
 use super::heartbeats::{Broker, Brokers};
 use super::state::BrokerSet;
 
-/// A disk is slow only if it is slower than this, and [`SLOW_FACTOR`] times slower than others.
+/// A disk is slow only if its syncs take longer than this, and [`SLOW_FACTOR`] times as long as those of other members.
 const SLOW_SYNC_US: i64 = 20_000;
 const SLOW_FACTOR: i64 = 5;
 /// A slow member counts as healthy again after `WRITE_FAILURE_PENALTY_MS` without slow syncs. Each relapse doubles that
@@ -33,20 +34,21 @@ const MAX_DOUBLINGS: u32 = 4;
 const RELAPSE_MS: i64 = 600_000;
 /// A disk that has stalled for this long may be about to hang.
 const STALL_MS: i64 = 1_000;
-/// After such a stall, a member may not replace an unhealthy master for this long. If both use the same volume, the
+/// For this long after such a stall, a member may not replace an unhealthy master. If the two use the same volume, the
 /// master's disk is about to recover too, and a failover would gain nothing.
 const AFTER_STALL_MS: i64 = 2_000;
 /// How long a master may be *isolated*: cut off from its slaves although they reach this name server.
 const MAX_ISOLATION_MS: i64 = 3_000;
 
-/// Times are those of this name server, ms.
+/// What this name server knows of a member's health. Times are on the name server's clock, ms.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct MemberHealth {
     sample: HealthSample,
     last_stall_at_ms: Option<i64>,
     /// Since when the member has been an isolated master.
     isolated_since_ms: Option<i64>,
-    /// Until when the member is reported as unreachable, after it was isolated for longer than `MAX_ISOLATION_MS`.
+    /// Until when the member is reported as unreachable. This is set once it has been isolated for longer than
+    /// `MAX_ISOLATION_MS`.
     unreachable_until_ms: i64,
     slowness: Option<Slowness>,
 }
@@ -125,8 +127,8 @@ impl MemberHealth {
             let is_much_faster = |other: &&SyncTimes| is_much_slower(times, **other);
             others.iter().filter(is_much_faster).count()
         });
-        // It takes two much faster members to count as slow, but only one to remain so. Otherwise a slow member would
-        // become healthy when a fast one stops.
+        // A member becomes slow if two others are much faster, and stays slow while at least one is. Otherwise a slow
+        // member would become healthy when a fast one stops.
         if faster_members >= 2 || faster_members == 1 && self.is_slow(now) {
             let relapses = match self.slowness {
                 Some(last) if now < last.until_ms => last.relapses,
@@ -142,8 +144,9 @@ impl MemberHealth {
     }
 }
 
-/// Whether all recent syncs of a disk were much slower than those of another, or sends keep waiting much longer for it.
-/// Each comparison takes the kinder figure of this disk, so that a stall of both never singles one out.
+/// Whether `disk` is much slower than `other`: either all its recent syncs were, or sends keep waiting much longer for
+/// it. Each comparison sets a low figure of `disk`, such as its fastest sync, against a typical figure of `other`. A
+/// stall of both disks therefore makes neither look slow.
 fn is_much_slower(disk: SyncTimes, other: SyncTimes) -> bool {
     let exceeds = |us, other_us: i64| us > SLOW_SYNC_US.max(other_us.saturating_mul(SLOW_FACTOR));
     let other_wait_us = other.wait_us.map(|us| us.max(other.median_us));
@@ -254,9 +257,9 @@ impl Brokers {
         let Decision::Elect { in_sync, .. } = &mut decision else {
             return None;
         };
-        // If the new master would be the only in-sync member, keep the isolated old master in the set. The old master
-        // has all acknowledged messages, and may be able to connect to the new one even though connections to it have
-        // failed.
+        // If the new master would be the only in-sync member, keep the isolated old master in sync too. The old master
+        // has all acknowledged messages, and may be able to connect to the new one even though connections in the other
+        // direction have failed.
         if !hangs && in_sync.len() == 1 && master.heartbeat.intact {
             in_sync.insert(id);
         }

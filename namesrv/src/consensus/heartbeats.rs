@@ -3,8 +3,8 @@
 //!
 //! The handler of a heartbeat calls these methods in order:
 //!
-//! 1. `hear` records the heartbeat. If another live store has the `brokerId`, `record_duplicate` decides whether the
-//!    sender gets an error or only has to wait, and the handling ends.
+//! 1. `hear` records the heartbeat. If a live broker with another store has the same `brokerId`, `record_duplicate`
+//!    decides whether the sender gets an error or only has to wait, and the handling ends.
 //! 2. `should_step_down` and `record_write_failure` find reasons for a master to hand its role over.
 //! 3. `may_take_role` decides whether the answer tells the broker its role.
 
@@ -17,7 +17,7 @@ use super::health::MemberHealth;
 use super::state::{BrokerSet, MAX_MEMBERS, Member, is_valid_text};
 use super::suspicion::{FailoverWatch, MAX_HEARTBEAT_GAP_MS};
 
-/// Brokers by set and `brokerId`.
+/// What this name server has heard from the brokers, by set name and `brokerId`.
 #[derive(Debug)]
 pub struct Brokers {
     pub(super) heartbeat_timeout_ms: i64,
@@ -37,7 +37,7 @@ pub struct Brokers {
 /// A broker that is to become master as soon as the present one has handed over.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RequestedMaster {
-    /// Its `brokerId`; `None`: the broker with the most complete log.
+    /// Its `brokerId`. `None` stands for the broker with the most complete log.
     pub(super) id: Option<i64>,
     /// The `brokerId` of the present master, and its epoch.
     pub(super) replaces: (i64, i64),
@@ -53,7 +53,7 @@ pub(super) struct Broker {
     pub(super) health: MemberHealth,
     alive_until_ms: i64,
     pub(super) member: Member,
-    /// A master's proposal for the in-sync replicas: `(version of the list to replace, broker ids)`.
+    /// A master's proposal for the in-sync set: `(version of the set to replace, broker ids)`.
     pub(super) proposal: Option<(i64, BTreeSet<i64>)>,
     /// Set once a second store has been refused under this broker's id and address.
     duplicate: Option<DuplicateStore>,
@@ -123,7 +123,7 @@ impl Brokers {
     }
 
     /// Records a broker's heartbeat. `committed_store` is the store id that the Raft state has for this `brokerId`. If
-    /// two stores claim the id, that one wins.
+    /// two stores claim the id, the committed one wins.
     ///
     /// # Errors
     /// [`Refused`].
@@ -151,7 +151,7 @@ impl Brokers {
                 .ok_or_else(|| Refused::InSync(list.chars().take(64).collect()))
         });
         let in_sync = in_sync.transpose()?;
-        // Refuse a second store under this `brokerId` while the first is alive, unless Raft has committed the second.
+        // Refuse a second store under this `brokerId` while the first is alive, unless the Raft state names the second.
         let previous = self.sets.get(set).and_then(|brokers| brokers.get(&id));
         let same_store = previous.filter(|broker| broker.member.store == report.store_id);
         if let Some(other) = previous
@@ -165,8 +165,8 @@ impl Brokers {
                 addr: other.member.addr.clone(),
             });
         }
-        // Carry state over from this store's previous heartbeat. If a duplicate has appeared since, this heartbeat
-        // shows that both stores are running.
+        // Carry state over from this store's previous heartbeat. If a second store has claimed the same id since then,
+        // this heartbeat shows that both stores are running.
         let duplicate = same_store
             .and_then(|broker| broker.duplicate)
             .and(Some(DuplicateStore::Concurrent));
@@ -220,20 +220,20 @@ impl Brokers {
         Ok(())
     }
 
-    /// Whether the sender of `report` may take the role, master or slave, that the Raft state `set` assigns to its
-    /// `brokerId`. Call this after recording the report.
+    /// Whether the sender of `report` may take its role as master or slave. `set` is the Raft state that assigns the
+    /// role. Call this after recording the report.
     pub(crate) fn may_take_role(&self, report: &ReportMemberRequest<'_>, set: &BrokerSet) -> bool {
         let id = report.broker_id;
         let is_other_store = set
             .members
             .get(&id)
             .is_some_and(|member| member.store != report.store_id);
-        // A master's store may have been rolled back, for example to a disk snapshot from before its election. It would
-        // lead the same epoch again with an old log, so it must wait for the next election.
+        // A master's store may have been rolled back, for example to a disk snapshot from before its election. The
+        // broker would then lead the same epoch again with an old log, so it must wait for the next election.
         //
-        // Its report then lacks the current epoch, but so does that of a broker that has only just been elected.
-        // `has_lost_role` tells them apart: it holds if the broker has no role now, and the recorded heartbeat, which
-        // keeps the highest epoch of earlier reports, shows that it once knew this epoch.
+        // The report of such a broker lacks the current epoch. So does the report of a broker that has only just been
+        // elected. `has_lost_role` tells the two apart, because the recorded heartbeat keeps the highest epoch of all
+        // earlier reports. Only the rolled-back broker has once known this epoch and has no role now.
         let sender = self
             .sets
             .get(report.broker_name)
@@ -244,9 +244,9 @@ impl Brokers {
         !is_other_store && !has_forgotten_election
     }
 
-    /// Records a heartbeat that was [`Refused::Twice`]. Returns whether its store looks like a replacement: it has the
-    /// same address, and the former store has not reported since it appeared. It then only has to wait until the former
-    /// store times out.
+    /// Records a heartbeat that was [`Refused::Twice`]. Returns whether the sender seems to replace the former broker:
+    /// both have the same address, and the former broker has been silent since the sender appeared. The sender then
+    /// only has to wait until the former broker times out.
     pub(super) fn record_duplicate(&mut self, report: &ReportMemberRequest<'_>) -> bool {
         let set = self.sets.get_mut(report.broker_name);
         set.and_then(|brokers| brokers.get_mut(&report.broker_id))
@@ -309,7 +309,8 @@ impl Brokers {
             && set.in_sync.iter().any(can_lead)
     }
 
-    /// The highest epoch that any member of `set` reports to be in, and at least the set's committed epoch.
+    /// The highest epoch that any member of `set` reports as its current one. It is never below the set's committed
+    /// epoch.
     pub(super) fn newest_epoch(&self, name: &str, set: &BrokerSet) -> i64 {
         let brokers = self.sets.get(name).into_iter().flatten();
         let members = brokers.filter(|(id, broker)| set.members.get(id) == Some(&broker.member));

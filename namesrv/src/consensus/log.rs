@@ -2,11 +2,12 @@
 //! file, `log`, and fsynced; the content is also kept in memory. The file is compacted when it reaches twice the size
 //! of its content.
 //!
-//! A record: 4 bytes [`MAGIC`], length of the JSON (4), how much of the file was synced when it was written (8), CRC-32
-//! of both numbers and the JSON (4), the JSON. Numbers are big-endian.
+//! A record consists of [`MAGIC`] (4 bytes), the length of the JSON (4), the length of the file's synced part at the
+//! time of writing (8), a CRC-32 of both numbers and the JSON (4), and the JSON. Numbers are big-endian.
 //!
 //! After a power failure the file may end with torn records that were never synced: they are truncated. Damage in the
-//! synced part invalidates the whole log, because a name server that forgot its vote could elect two leaders.
+//! synced part invalidates the whole log, because a name server that forgot its vote could vote twice, and so allow two
+//! leaders.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -36,7 +37,7 @@ const HEADER_LEN: usize = 20;
 /// Added to the compaction threshold, so that a small file is never compacted. Low in tests, to compact often.
 const COMPACTION_SLACK_BYTES: u64 = if cfg!(test) { 4 << 10 } else { 1 << 20 };
 
-/// The log may contain catalogs, and therefore passwords.
+/// A record of the file. It may contain a catalog, and therefore passwords.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum Record {
     /// The first record: the Raft id and identity of the server that owns the log.
@@ -49,7 +50,7 @@ pub(super) enum Record {
     Purge(LogId<u64>),
     /// The log is committed up to this entry.
     Committed(Option<LogId<u64>>),
-    /// The state after an entry.
+    /// The replicated state after the entry that the metadata names.
     Snapshot(SnapshotMeta<u64, ServerIdentity>, CommittedState),
 }
 
@@ -103,7 +104,7 @@ impl Content {
         self.snapshot.as_ref()?.0.last_log_id
     }
 
-    /// Whether the log or snapshot holds a catalog of brokers that use access control.
+    /// Whether the log or snapshot holds a catalog whose brokers use access control.
     pub(super) fn needs_access_control(&self) -> bool {
         let mut commands = self.entries.values().filter_map(catalog_command);
         self.snapshot
@@ -122,7 +123,7 @@ impl Content {
                 .any(|entry| catalog_command(entry).is_some())
     }
 
-    /// The fewest records that have this content.
+    /// The fewest records from which this content can be rebuilt.
     fn records(&self) -> Vec<Record> {
         let owner = self
             .owner
@@ -159,7 +160,7 @@ pub enum LogError {
         /// The folder.
         path: PathBuf,
     },
-    /// The log belongs to another id.
+    /// The log belongs to a name server with another id.
     #[error(
         "{} holds the log of n{is}, not of n{id}; correct controllerDLegerSelfId or controllerStorePath",
         path.display()
@@ -228,9 +229,9 @@ struct Writer {
     end: u64,
     synced: u64,
     compaction_threshold: u64,
-    /// Whether only its owner can read the file.
+    /// Whether only the file's owner can read it.
     is_private: bool,
-    /// After a failed write or sync, the content on disk is unknown.
+    /// The error of a failed write or sync. After such a failure, the content on disk is unknown.
     failure: Option<String>,
 }
 
@@ -251,7 +252,7 @@ impl Log {
         let (mut content, end) = match replay(&bytes) {
             Ok(read) => read,
             Err(at) => {
-                // The votes of the old id are lost, so the empty log belongs to a new incarnation.
+                // The votes cast under the old Raft id are lost, so the empty log belongs to a new incarnation.
                 let raft_id = ServerId(id).new_incarnation();
                 let Some(raft_id) = raft_id.filter(|_| if_damaged == IfDamaged::Rejoin) else {
                     return Err(LogError::Damaged { path, at });
@@ -302,8 +303,8 @@ impl Log {
         })
     }
 
-    /// Replaces the file with an empty log owned by the new `raft_id`, to be used at the next start. All later writes
-    /// to this `Log` fail.
+    /// Replaces the file with an empty log, which the next start will use under the new `raft_id`. All later writes to
+    /// this `Log` fail.
     pub(super) fn reset_for_new_raft_id(&self, raft_id: u64) -> io::Result<()> {
         let mut writer = self.writer.lock();
         writer.replace(&[Record::Owner(raft_id, ServerIdentity::new())])?;
@@ -326,7 +327,7 @@ impl Log {
         oldest.is_some_and(|start| start.elapsed() > STALLED_AFTER)
     }
 
-    /// How long the last fsynced write took, as an estimate for storing a vote. Snapshot writes are excluded, since
+    /// How long the last fsynced write took. It estimates the time to store a vote. Snapshot writes are excluded, since
     /// they are much larger.
     pub(super) fn sync_time(&self) -> Duration {
         *self.sync_time.lock()
@@ -454,16 +455,16 @@ fn checksum(header_fields: &[u8], json: &[u8]) -> u32 {
     hasher.finalize()
 }
 
-/// Replays a file. Returns the content and the end of the last valid record, or the offset of damage that a power
-/// failure cannot explain.
+/// Replays a file. Returns the content and the end of the last valid record. If there is damage that a power failure
+/// cannot explain, the error is its offset.
 fn replay(bytes: &[u8]) -> Result<(Content, usize), usize> {
     let (mut content, mut at) = (Content::default(), 0);
     while let Some((record, _, len)) = decode(bytes.get(at..).unwrap_or_default()) {
         content.apply(record);
         at += len;
     }
-    // Decoding stopped at `at`. That is the end or a torn write, unless a valid record further on says that the file
-    // was synced beyond `at`.
+    // Decoding stopped at `at`. That is the end of the file or a torn write, unless a valid record further on says that
+    // the file was synced beyond `at`.
     let proves_damage = |later: &usize| {
         let record = decode(bytes.get(*later..).unwrap_or_default());
         record.is_some_and(|(_, synced, _)| synced > at as u64)

@@ -6,7 +6,7 @@ use minimq_remoting::Client;
 
 use super::disk::Folder;
 
-/// What a member of the Raft group takes from its machine.
+/// The network and disk that a member of the Raft group uses.
 #[derive(Debug)]
 pub struct Machine {
     /// Reaches the other name servers.

@@ -6,12 +6,12 @@
 //!
 //! A name server that has lost its log returns as a new incarnation:
 //!
-//! 1. `check_slot` finds that the leader has another member in this slot, and `rejoin_reason` is set.
+//! 1. `check_slot` finds that the leader lists another member in this name server's slot, and `rejoin_reason` is set.
 //! 2. `renew_when_needed` begins an empty log under a new Raft id, and `run` ends.
 //! 3. Once the new incarnation runs, the leader sees its id in a `Hello`. `change_voters` adds it as a learner, waits
 //!    until it has copied the log, and makes it a voter in place of the old id.
 //!
-//! A peer is a new incarnation if its Raft id, `hello.member(slot)`, differs from `slot.0`.
+//! A peer is a new incarnation if its Raft id, `hello.member(slot)`, differs from its slot's number, `slot.0`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -34,15 +34,15 @@ use super::{Consensus, Ending, ServerIdentity, Types, raft_config};
 
 /// Interval at which the leader commits changes and each name server checks the membership.
 pub(super) const ROUND_INTERVAL: Duration = Duration::from_millis(500);
-/// A broker's heartbeat starts the next round early, but no sooner than this, because each round checks all broker
-/// sets.
+/// A broker's heartbeat starts the next round early. Rounds are still at least this far apart, because each checks all
+/// broker sets.
 const MIN_ROUND_INTERVAL: Duration = Duration::from_millis(25);
 pub(super) const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 type Metrics = RaftMetrics<u64, ServerIdentity>;
 
-/// Logs a new error once it has lasted two rounds, since peers may start a moment later.
+/// Logs a new error only once it has lasted two rounds, because the cause may be a peer that starts a moment later.
 #[derive(Default)]
 struct ProblemLogger {
     last: Option<String>,
@@ -69,7 +69,7 @@ impl Consensus {
             ending = self.renew_when_needed() => ending,
             ending = self.wait_until_superseded() => ending,
             reason = self.run_raft() => Ending::storage_failure(reason),
-            // These two track whether this name server's routes may be stale, and never end.
+            // These two futures track whether this name server's routes may be stale. They never end.
             () = self.watch_sets() => return,
             never = self.watch_orders() => match never {},
         };
@@ -80,7 +80,7 @@ impl Consensus {
         self.ending.send_replace(Some(ending));
     }
 
-    /// Whether this name server has a vote in a group that is not changing its voters.
+    /// Whether this name server is a voter, and no change of the voters is under way.
     pub(crate) fn is_voter(&self) -> bool {
         let membership = self.state_machine.membership();
         let members = membership.membership();
@@ -98,8 +98,8 @@ impl Consensus {
             logger.record(Some(problem));
             tokio::time::sleep(ROUND_INTERVAL).await;
         }
-        // The log file is rewritten at startup, and only then is everything read from it known to be durable, as Raft
-        // assumes. If a full disk has postponed that rewrite, force it now with an empty write and fsync.
+        // Raft assumes that everything read from the log file is durable. That is certain only after the file has been
+        // rewritten at startup. If a full disk has postponed that rewrite, force it now with an empty write and fsync.
         if self.disk_full_problem().is_some()
             && let Err(error) = self.log.write_in_thread(Vec::new(), true).await
         {
@@ -150,8 +150,8 @@ impl Consensus {
         }
     }
 
-    /// In each round the leader commits what follows from the brokers' heartbeats. Followers only record when they
-    /// first saw each set's epoch, which they need if they become leader. Returns the reason if Raft stops.
+    /// In each round the leader commits the changes that the brokers' heartbeats call for. Followers only record when
+    /// they first saw each set's epoch, which they need if they become leader. Returns the reason if Raft stops.
     async fn run_rounds(&self, raft: &Raft<Types>) -> String {
         let (mut metrics, mut leader) = (raft.metrics(), None);
         loop {
@@ -198,7 +198,7 @@ impl Consensus {
         }
     }
 
-    /// An error says what keeps the membership from matching the peer list.
+    /// Makes the group's membership match the peer list. An error says what prevents that.
     async fn reconcile_membership(
         &self,
         raft: &Raft<Types>,
@@ -211,7 +211,7 @@ impl Consensus {
         if metrics.current_leader == Some(self.raft_id) {
             return self.reconcile_voters(raft, metrics).await;
         }
-        // A member that no leader has contacted may have been replaced, so ask the peers.
+        // If no leader has contacted this member, the group may have replaced it. Ask the peers.
         if !self.has_had_leader.load(Ordering::Relaxed)
             && let Ok(hellos) = self.hello_all().await
             && let Some(cause) = self.check_slot(membership, &hellos)
@@ -242,7 +242,7 @@ impl Consensus {
             }
             return Ok(());
         };
-        // A group exists. If its leader has another member in this slot, this name server needs a new incarnation.
+        // A group exists. If its leader lists another member in this slot, this name server needs a new incarnation.
         if let Some(cause) = self.check_slot(&metrics.membership_config, &hellos) {
             self.rejoin_reason.send_replace(Some(cause));
             return Ok(());
@@ -397,7 +397,7 @@ impl Consensus {
     }
 
     /// Waits until a learner has the whole log, because a voter without it would stall commits. openraft's own wait
-    /// accepts a lag of some entries, which can be many bytes if they are large.
+    /// accepts a lag of some entries, but a few large entries can be many bytes.
     async fn wait_for_learner(&self, raft: &Raft<Types>, learner: u64) -> Result<(), String> {
         let last = self.log.read(Content::last);
         let has_log = |metrics: &Metrics| {
@@ -419,7 +419,7 @@ impl Consensus {
         })
     }
 
-    /// This name server has listened to heartbeats since its start, which is time 0.
+    /// The 0 is `listening_since`: this name server has listened to heartbeats since its start.
     fn pending_commands(&self) -> Vec<Command> {
         let (now_ms, mut brokers) = (self.now_ms(), self.brokers.lock());
         self.state_machine
@@ -441,8 +441,8 @@ impl Consensus {
     async fn commit_pending_commands(&self, raft: &Raft<Types>) {
         let commands = self.pending_commands();
         // `is_minority_of(0)` says that this Raft group has at most half of the configured peers. The rest may then
-        // have formed another group. Commit nothing if that one takes precedence: a master elected here would depose
-        // the one that it has elected.
+        // have formed another group. Commit nothing if the other group takes precedence, because a master elected here
+        // would depose that group's master.
         if commands.is_empty()
             || self.is_minority_of(0) && self.find_superseding_peer().await.is_some()
         {

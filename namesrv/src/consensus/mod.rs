@@ -1,6 +1,5 @@
-//! The Raft group of name servers (`enableControllerInNamesrv`). Brokers with `enableControllerMode` send heartbeats,
-//! also called *reports*, to all name servers, and the leader elects a new master when one is lost. The group also
-//! replicates the catalogs.
+//! The Raft group of name servers (`enableControllerInNamesrv`). Brokers with `enableControllerMode` send heartbeats to
+//! all name servers, and the leader elects a new master when a master is lost. The group also replicates the catalogs.
 //!
 //! Nothing outside of this folder knows openraft. For elections, read [`state`], `heartbeats`, `commands` and `decide`,
 //! in that order.
@@ -9,15 +8,16 @@
 //! - A *slot* (`ServerId`) is a name in the list of peers, such as `n0`. The first member in a slot has the slot's
 //!   number as its Raft id.
 //! - An *incarnation* is a later member in a slot, with a random Raft id. A name server that has lost its log returns
-//!   as one, because it has forgotten its votes, and could vote twice in a term under its old id.
+//!   as a new incarnation. It has forgotten its votes, so under its old id it could vote twice in a term.
 //! - A *hello* is a name server's description of itself and of its group.
 //!
 //! Terms about brokers:
-//! - A *store* id identifies the data on a server's disk, so that a wiped server is not mistaken for its former self.
-//!   Name servers have one too.
-//! - An *intact* broker still has every message that it has acknowledged. A power cut ends that.
+//! - A *store id*, or *store* for short, identifies the data on a server's disk, so that a wiped server is not mistaken
+//!   for its former self. Name servers have one too.
+//! - An *intact* broker still has every message that it has acknowledged. After a power cut, a broker no longer counts
+//!   as intact.
 //! - An *unclean* election may lose acknowledged messages.
-//! - A *lease* is a slave's promise to its master not to take over for a certain time.
+//! - A master *hands over* when it gives up its role voluntarily, so that a slave can be elected.
 
 mod answers;
 mod campaign;
@@ -137,13 +137,14 @@ pub(crate) struct Consensus {
     allows_unclean_election: bool,
     started: Instant,
     permits: Arc<Semaphore>,
-    /// Separate permits for Raft appends. Catalog reads cause many of them, which on a slow disk must not crowd out
+    /// Separate permits for Raft appends. Catalog reads cause many appends. On a slow disk, these must not crowd out
     /// votes and broker heartbeats.
     append_permits: Arc<Semaphore>,
     catalog_server: CatalogServer,
     leadership_check: tokio::sync::Mutex<Option<catalog::LeadershipCheck>>,
     stopped: CancellationToken,
-    /// When the election timer was last reset, such as by a message from the leader or by granting a vote.
+    /// When the election timer was last reset. It is reset, for example, when a message from the leader arrives or a
+    /// vote is granted.
     election_timer_start: Mutex<Instant>,
     sets_with_uncertain_master: ArcSwap<BTreeSet<String>>,
     /// Whether peers have order configurations that this name server has not replicated yet.
@@ -176,7 +177,7 @@ impl Consensus {
             Some(folder) => folder,
             None => Arc::new(open_real_folder(&path)?),
         };
-        // A damaged log can be replaced from the peers, but a single name server has none.
+        // A damaged log can be replaced by a copy from the peers, but a single name server has no peers.
         let if_damaged = match peers.ids().count() {
             1 => IfDamaged::Refuse,
             _ => IfDamaged::Rejoin,
@@ -243,7 +244,7 @@ impl Consensus {
         self.log.disk_space.problem()
     }
 
-    /// Raft, if it answers requests. Otherwise the reason.
+    /// Returns Raft if it can answer requests, and otherwise the reason why it cannot.
     fn working_raft(&self) -> Result<&Raft<Types>, String> {
         match self.disk_full_problem() {
             Some(_) => Err(format!("the disk of {} is full", self.id)),

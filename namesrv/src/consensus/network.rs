@@ -1,7 +1,7 @@
 //! The Raft transport between name servers (request `AGREE`), and the hello.
 //!
-//! Each Raft message carries the store id of its intended recipient, so that a name server of another group, or one
-//! that has lost its log, refuses it.
+//! Each Raft message carries the store id of its intended recipient. A name server therefore refuses the message if it
+//! belongs to another group, or has lost its log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -52,7 +52,7 @@ pub(super) struct Hello {
     pub(super) run: u64,
     /// Its `controllerDLegerPeers`.
     pub(super) peers: String,
-    /// The members of the group that it knows; `None` while it starts.
+    /// The members of its group, as far as it knows them. `None` while it starts.
     pub(super) members: Option<BTreeMap<u64, ServerIdentity>>,
     /// Whether its release understands the Raft commands for catalogs.
     #[serde(default)]
@@ -63,7 +63,7 @@ pub(super) struct Hello {
     /// Whether its catalogs hold order configurations.
     #[serde(default)]
     pub(super) has_orders: bool,
-    /// Its node id in Raft. `None` from earlier releases, whose node id is always the slot.
+    /// Its Raft id. Earlier releases send `None`; their Raft id is always the slot's number.
     #[serde(default)]
     pub(super) member: Option<u64>,
     /// Whether it is the leader, with the support of a majority.
@@ -84,7 +84,7 @@ impl Hello {
     }
 
     /// The members of the sender's group, or `None` if the sender is not among them. That happens while a new member
-    /// copies the log, and so replays earlier memberships.
+    /// copies the log, because it then passes through the group's earlier memberships.
     pub(super) fn into_group(self, slot: ServerId) -> Option<BTreeMap<u64, ServerIdentity>> {
         let member = self.member(slot);
         self.members
@@ -168,7 +168,7 @@ pub(super) enum PeerCallError {
 pub(super) struct Network {
     client: Client,
     peers: Arc<Peers>,
-    /// The members that did not answer last time. Only changes are logged.
+    /// The members that did not answer last time. A member is logged only when it enters or leaves this set.
     unresponsive: Arc<Mutex<BTreeSet<u64>>>,
 }
 
@@ -300,7 +300,7 @@ impl Peer {
 
 type RpcFailure = RPCError<u64, ServerIdentity, RaftError<u64>>;
 
-/// Maps an error so that openraft backs off before retrying, except after a timeout.
+/// Converts an error for openraft. After any error but a timeout, openraft is to back off before it retries.
 fn to_rpc_failure(failure: PeerCallError) -> RpcFailure {
     match failure {
         PeerCallError::Call(error @ CallError::Timeout { .. }) => NetworkError::new(&error).into(),
@@ -308,8 +308,8 @@ fn to_rpc_failure(failure: PeerCallError) -> RpcFailure {
     }
 }
 
-/// Requests use openraft's soft timeout. At the hard timeout, openraft would cancel the call before its failure is
-/// recorded, and an unresponsive peer would go unnoticed.
+/// openraft gives each request a soft timeout and a longer hard one. These methods use the soft one. At the hard
+/// timeout, openraft would cancel the call before its failure is recorded, and an unresponsive peer would go unnoticed.
 impl RaftNetwork<Types> for Peer {
     async fn append_entries(
         &mut self,

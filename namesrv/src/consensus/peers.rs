@@ -96,7 +96,7 @@ impl Peers {
         self.0.keys().copied()
     }
 
-    /// A warning if the number of peers is even, since one peer fewer tolerates as many failures.
+    /// A warning if the number of peers is even, since a group with one peer fewer survives just as many failures.
     pub fn advice(&self) -> Option<String> {
         let len = self.0.len();
         len.is_multiple_of(2).then(|| {

@@ -2,8 +2,8 @@
 //! [incarnation](ServerId::new_incarnation). `membership` describes how the leader then admits it.
 //!
 //! A name server learns from the leader that it must rejoin: `check_slot` examines the leader's `Hello`, and
-//! `has_lost_entries` each of its append requests. Their callers set `rejoin_reason`. That wakes `renew_when_needed`,
-//! after which the name server restarts.
+//! `has_lost_entries` examines each of the leader's append requests. Their callers set `rejoin_reason`. That wakes
+//! `renew_when_needed`, after which the name server restarts.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -35,9 +35,9 @@ impl fmt::Display for RejoinReason {
 }
 
 impl Consensus {
-    /// Returns a reason to rejoin if the leader has a different member in this name server's slot. Members are compared
-    /// by Raft id and by `ServerIdentity`, a random id created with the log. So a name server that has lost its log
-    /// differs from its former self, even under the same Raft id.
+    /// Returns a reason to rejoin if the leader lists a different member in this name server's slot. Members are
+    /// compared by Raft id and by `ServerIdentity`, a random id created with the log. So a name server that has lost
+    /// its log differs from its former self, even under the same Raft id.
     pub(super) fn check_slot(
         &self,
         local_membership: &StoredMembership<u64, ServerIdentity>,
@@ -52,12 +52,12 @@ impl Consensus {
             return None;
         }
         if local_membership.nodes().next().is_none() {
-            // The log is empty. Under the slot's original id, that means it was lost. A new incarnation just waits
-            // until the leader adds it.
+            // The log is empty. If this name server still has the slot's original Raft id, it has lost its log. A new
+            // incarnation, in contrast, just waits until the leader adds it.
             return (self.raft_id == self.id.0).then_some(RejoinReason::LostLog);
         }
-        // This member was replaced only if both memberships are of the same Raft group and the leader's is newer. An
-        // older one may come from a deposed leader that never learned of this member.
+        // This member was replaced only if both memberships are of the same Raft group and the leader's membership is
+        // the newer one. An older membership may come from a deposed leader that never learned of this member.
         let is_same_group = local_membership
             .nodes()
             .any(|(id, server)| leader_members.get(id) == Some(server));

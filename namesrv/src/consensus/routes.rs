@@ -39,8 +39,8 @@ impl Consensus {
         !self.sets_with_uncertain_master.load().is_empty()
     }
 
-    /// Whether other name servers may know a better route of this topic. While any set is in doubt, that holds for the
-    /// topics with queues there, and for unknown topics.
+    /// Whether other name servers may know a better route of this topic. While a set is in doubt, they may know better
+    /// about its topics, and about topics that are unknown here.
     pub(crate) fn is_route_in_doubt(&self, view: &View, topic: &str) -> bool {
         if self.lacks_order_configs.load(Ordering::Relaxed) {
             return true;
@@ -54,7 +54,7 @@ impl Consensus {
     }
 
     /// Sets `lacks_order_configs` while peers have order configurations that this name server has not replicated yet. A
-    /// route without one would make producers map message keys to different queues.
+    /// route that lacks its order configuration would make producers map message keys to different queues.
     pub(super) async fn watch_orders(&self) -> Infallible {
         // Poll while the local log is empty, and after that until the peers' configurations have arrived.
         while self.log.read(|content| content.last().is_none())
@@ -80,8 +80,9 @@ impl Consensus {
     /// Keeps `sets_with_uncertain_master` up to date. Never returns.
     ///
     /// Without a Raft leader, this name server learns of no elections. A set's route is still safe while all its
-    /// in-sync brokers send heartbeats here. If one is silent, the set is in doubt: either its master, which needs
-    /// every in-sync broker, accepts no messages, or a majority elsewhere has changed the set.
+    /// in-sync brokers send heartbeats here. If one of them is silent, the set is in doubt. Either its master accepts
+    /// no messages, because it needs every in-sync broker, or the other name servers have changed the set's master or
+    /// in-sync set.
     pub(super) async fn watch_sets(&self) {
         let heartbeat_timeout_ms = self.brokers.lock().heartbeat_timeout_ms;
         loop {

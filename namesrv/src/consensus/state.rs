@@ -15,7 +15,7 @@ pub const MAX_TEXT: usize = 255;
 #[serde(transparent)]
 pub struct Sets(BTreeMap<String, BrokerSet>);
 
-/// There is one master in an epoch.
+/// The members of a broker set and their roles. Each epoch has one master.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BrokerSet {
     /// Increases with each election of a master; 0 before the first.
@@ -24,7 +24,7 @@ pub struct BrokerSet {
     pub master: Option<i64>,
     /// Counts the changes of the in-sync set.
     pub version: i64,
-    /// The in-sync set: members that have all messages that were acknowledged, the master among them.
+    /// The in-sync set: the members that have every acknowledged message. It includes the master.
     pub in_sync: BTreeSet<i64>,
     /// By `brokerId`.
     pub members: BTreeMap<i64, Member>,
@@ -32,7 +32,7 @@ pub struct BrokerSet {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// The id of its store: another store under the same `brokerId` is another member.
+    /// The id of its store. A broker with the same `brokerId` but another store is a different member.
     pub store: String,
     /// The address for clients.
     pub addr: String,
@@ -45,8 +45,8 @@ const REMOVED: &str = "removed";
 
 impl Member {
     /// The tombstone of a removed member. Removal is not a [`Change`] of its own, because name servers of earlier
-    /// releases could not decode that. They take the tombstone for a broker with a new store, and so reach the same
-    /// state.
+    /// releases could not decode a new kind of change. They take the tombstone for a broker with a new store, and so
+    /// reach the same state.
     pub(super) fn removed() -> Self {
         Self {
             store: REMOVED.to_owned(),
@@ -85,7 +85,7 @@ pub enum Change {
     InSync { in_sync: BTreeSet<i64> },
     /// An epoch begins.
     Elect {
-        /// Its number, greater than all before.
+        /// The new epoch, which is greater than all earlier ones.
         epoch: i64,
         /// The `brokerId` of its master.
         master: i64,
@@ -104,7 +104,7 @@ pub enum Void {
         /// The set's current version.
         version: i64,
     },
-    /// The in-sync set names a broker that is no member, or lacks the master.
+    /// The in-sync set lacks the master, or names a broker that is not a member.
     #[error("an in-sync set holds the master, and members only")]
     NotInSync,
     /// The epoch is not greater than the last one.
@@ -188,8 +188,8 @@ impl Sets {
     }
 }
 
-/// Whether a name or address may be stored. Control characters are refused because each takes six bytes in JSON, which
-/// would break the size limit.
+/// Whether a name or address may be stored. Control characters are refused because each takes six bytes in JSON, so the
+/// whole state might no longer fit into a frame.
 pub(super) fn is_valid_text(text: &str) -> bool {
     (1..=MAX_TEXT).contains(&text.len()) && !text.chars().any(char::is_control)
 }

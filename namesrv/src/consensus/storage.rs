@@ -24,18 +24,20 @@ use crate::catalog::Catalogs;
 
 type RaftStorageError = StorageError<u64>;
 
-/// An AppendEntries request takes no further entry once it is this large, because it times out unless the follower
-/// stores it within 375 ms.
+/// An AppendEntries request takes no further entry once it is this large. The follower must store the request within
+/// 375 ms, or it times out.
 const FULL_APPEND_BYTES: usize = 64 << 10;
 
 #[derive(Clone, Debug)]
 pub(super) struct Storage {
     pub(super) log: Arc<Log>,
-    /// Whether a purge waits for the snapshot that replaces its entries. openraft's test suite purges without one.
+    /// Whether a purge waits for the snapshot that replaces its entries. openraft's test suite purges without a
+    /// snapshot, and so turns this off.
     pub(super) awaits_snapshots: bool,
-    /// This member's Raft id, if it has peers. openraft lets a leader resume its term after a restart. But if its disk
-    /// was restored meanwhile, it would write other entries under ids that its peers have committed. So it is told
-    /// only that it stood for that term, and has to win another.
+    /// This member's Raft id, if it has peers. With it, the storage hides from openraft that this member has won its
+    /// term. Otherwise openraft would let a leader resume its term after a restart. If the leader's disk was restored
+    /// meanwhile, it would write new entries under ids that its peers have already committed. So openraft learns only
+    /// that the member was a candidate, and the member has to win another term.
     pub(super) forgets_victory_of: Option<u64>,
 }
 

@@ -2,8 +2,8 @@
 //! or when its connection closes, and is then replaced before the normal heartbeat timeout.
 //!
 //! A false suspicion cannot lead to two masters that both acknowledge sends. The old master needs the confirmation of
-//! every in-sync slave, including its successor, which stops replicating when it is elected. Each confirmation also
-//! grants a lease, and the successor waits for it to expire before it takes over.
+//! every in-sync slave, including its successor, and the successor stops confirming when it is elected. Also, with each
+//! confirmation a slave promises not to take over for a certain time. The successor lets that time pass first.
 
 use std::collections::BTreeMap;
 
@@ -45,7 +45,7 @@ impl Brokers {
         }
     }
 
-    /// Records that a connection has closed, for any broker that sent its heartbeats on it.
+    /// Records that a connection has closed. This affects each broker that sent its heartbeats on it.
     pub fn connection_closed(&mut self, connection: u64, now: i64) {
         let brokers = self.sets.values_mut().flat_map(BTreeMap::values_mut);
         for watch in brokers.filter_map(|broker| broker.failover_watch.as_mut()) {
@@ -112,7 +112,8 @@ impl Brokers {
         now: i64,
     ) -> Option<Decision> {
         let master = brokers.get(&set.master?)?;
-        // Replace a restarted master too: if re-elected, it would first have to wait for a lease to expire.
+        // Replace a restarted master too, because electing it again would be no quicker. A broker that has just started
+        // waits a while before it acts as master, in case it has promised another master not to take over.
         let has_restarted = master.failover_watch.is_some()
             && master.heartbeat.has_lost_role(set)
             && !master.heartbeat.leaving;
@@ -122,8 +123,9 @@ impl Brokers {
         let others: Vec<_> = live_members(set, brokers, now)
             .filter(|(id, broker)| Some(*id) != set.master && !self.is_suspected(broker))
             .collect();
-        // The new master needs a slave, normally a second member of the new in-sync set. A slave with a slow disk will
-        // do too: it is kept outside that set, but goes on replicating, and rejoins when needed.
+        // The new master needs a slave to replicate to. Normally the new in-sync set has a second member for that. A
+        // slave with a slow disk will do too (`has_standby`): although it is left out of the in-sync set, it goes on
+        // replicating, and the master takes it back in when too few other slaves are left.
         let has_standby =
             others.len() > 1 && others.iter().any(|(_, slave)| slave.health.is_slow(now));
         let others = others

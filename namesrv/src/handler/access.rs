@@ -1,13 +1,14 @@
 //! The name server's access control. With `aclEnable`, the request code decides who is served:
 //!
 //! * `PUBLIC_CODES`: anybody.
-//! * `MUTATING_CODES`: admin accounts and, for the `BROKER_CODES` among them, also the accounts in `brokerAccessKeys`.
+//! * `MUTATING_CODES`: admin accounts. The `BROKER_CODES` among them are also open to the accounts in
+//!   `brokerAccessKeys`.
 //! * Requests that read or change a catalog: admin accounts. These go through `check_catalog_access` instead of
 //!   `check_access`.
 //! * Any other code: nobody.
 //!
-//! Without `aclEnable`, the name server may be relying on a firewall. The gateway bypasses that firewall. So its
-//! clients get only `PUBLIC_CODES`, unless the brokers admit anybody too.
+//! Without `aclEnable`, the name server may be relying on a firewall. The gateway bypasses that firewall. So the
+//! gateway's clients may use only `PUBLIC_CODES`, unless the brokers admit anybody too.
 
 use std::sync::Arc;
 
@@ -91,8 +92,8 @@ pub(crate) fn settings(config: &NamesrvConfig) -> AclSettings {
 /// Watches the catalogs, and makes their users of type `Super` admin accounts of this name server, so that an operator
 /// has one password for brokers and name servers.
 pub(crate) async fn follow_administrators(state: Arc<State>) {
-    // There is nothing to do without access control or catalogs, or if this name server reads the user file of a broker
-    // in its process (`has_broker_users`), which has these users already.
+    // There is nothing to do without access control or catalogs. Nor is there with `has_broker_users`: this name server
+    // then reads the user file of a broker in its process, and that file has these users already.
     let (Some(access), Some(consensus), false) =
         (&state.access, &state.consensus, state.has_broker_users)
     else {
@@ -127,7 +128,7 @@ impl State {
             return Ok(());
         }
         if self.has_broker_users {
-            // Reload the user file if it has changed, so that a user that the broker has just created or deleted counts
+            // Reload the user file if it has changed, so that the broker's creation or deletion of a user takes effect
             // at once.
             access.poll();
         }
@@ -145,8 +146,8 @@ impl State {
             .map(drop)
     }
 
-    /// Whether the request is signed with the account that the servers embedded in one program share. They must reach
-    /// each other before the broker has written its user file.
+    /// Whether the request is signed with the shared account of the servers that are embedded in one program. These
+    /// servers must reach each other even before the broker has written its user file.
     fn is_signed_by_embedded_server(&self, request: &Command) -> bool {
         let config = self.config.get();
         let (Some(name), Some(secret)) = (&config.access_key, &config.secret_key) else {
@@ -158,8 +159,8 @@ impl State {
             && SigningKey::new(secret).verify(request.ext.iter(), &request.body, field(SIGNATURE))
     }
 
-    /// Without access control, a client of the gateway is trusted only if the brokers are unprotected too: there is at
-    /// least one broker set, and each has registered as admitting anybody (`open_sets`).
+    /// Without access control, a client of the gateway is trusted only if the brokers are unprotected too. There must
+    /// be at least one broker set, and each must have registered as admitting anybody (`open_sets`).
     fn refuses_gateway_client(&self, connection: &Connection) -> bool {
         if source_of(connection).gateway_client.is_none() {
             return false;

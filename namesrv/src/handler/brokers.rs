@@ -120,7 +120,8 @@ impl State {
         Ok(())
     }
 
-    /// The address of another master of the set that is still registered, if the sender is a master.
+    /// If the sender registers as master, returns the address of the set's previous master, provided that it is another
+    /// broker and is still registered.
     fn displaced_master(
         &self,
         header: &RegisterBrokerRequest<'_>,
@@ -137,8 +138,8 @@ impl State {
         })
     }
 
-    /// A master declares whether its set admits any client, the address of its load balancer, and the address that it
-    /// advertises.
+    /// Records what a master declares when it registers: whether its set admits any client, the address of its load
+    /// balancer, and the address that it advertises.
     fn record_declarations(&self, set: &str, request: &Command) {
         if request.ext.contains(OPEN_ACCESS_FIELD) {
             self.open_sets.write().insert(set.to_owned());
@@ -161,7 +162,8 @@ impl State {
         self.broker_connections
             .insert(connection.id(), connection.clone());
         if connection.is_closed() {
-            // The connection may have ended before it was added here. Then nothing else would remove the broker.
+            // The connection may have ended before it was added to `broker_connections`. Then nothing else would remove
+            // the broker.
             self.broker_connections.remove(&connection.id());
             self.connection_closed(connection.id());
         }

@@ -11,7 +11,7 @@ use super::State;
 use crate::registry::Registry;
 
 impl State {
-    /// A new address also prunes the entries of brokers that are no longer registered.
+    /// When an address is new, the entries of brokers that are no longer registered are also removed.
     pub(super) fn record_fingerprint(&self, addr: &str, request: &Command, registry: &Registry) {
         let mut by_address = self.fingerprints.write();
         let Some(fingerprint) = request.ext.get(FINGERPRINT_FIELD) else {

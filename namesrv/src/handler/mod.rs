@@ -2,7 +2,7 @@
 //!
 //! A request is *postponed* if it may take long (a large registration, a list of many topics, a file write) or would
 //! wait for the registry's lock. All later requests from the same socket read are postponed too, to keep their order.
-//! At the end of that read they run on a blocking thread.
+//! Once that read is decoded, the postponed requests run on a blocking thread.
 
 mod access;
 mod brokers;
@@ -43,11 +43,12 @@ use crate::registry::{Change, Registry, View};
 const LARGE_BODY: usize = 8 * 1024;
 /// A request that visits all topics, or all broker sets, is postponed if there are more of them than this.
 const MAX_INLINE_ENTRIES: usize = 500;
-/// Limit in bytes of the answers to postponed requests of one read. Further requests are answered "system busy".
+/// The answers to the postponed requests of one socket read may take this many bytes. Further requests are answered
+/// "system busy".
 const MAX_POSTPONED_ANSWER_BYTES: usize = 16 << 20;
 
 /// For at most this long after its start, a name server delays route lookups until the elected masters have registered.
-/// It is below the clients' timeout of 3 s.
+/// This time is below the clients' timeout of 3 s.
 const WARM_UP: Duration = Duration::from_millis(2_500);
 
 /// The remark that RocketMQ's clients expect with the response code `SYSTEM_BUSY`.
@@ -181,7 +182,7 @@ impl State {
     }
 
     /// Whether to close the connection so that the client asks another name server, because this one's route may be
-    /// stale. A broker keeps its connection, because its registration would end with it.
+    /// stale. A broker keeps its connection, because closing it would end the broker's registration.
     fn should_disconnect(&self, request: &Command, connection: &Connection) -> bool {
         self.consensus.as_ref().is_some_and(|consensus| {
             request.code == request::GET_ROUTEINFO_BY_TOPIC
@@ -317,8 +318,9 @@ impl State {
 }
 
 impl State {
-    /// Waits for the permits to run postponed requests. Returns `None` at once if too many connections wait already: a
-    /// waiting connection is not read, so its unread requests use memory, and a disconnect goes unnoticed.
+    /// Waits for the permits to run postponed requests. Returns `None` at once if too many connections wait already.
+    /// Their number is limited because a waiting connection is not read: its requests use memory, and a disconnect goes
+    /// unnoticed.
     async fn acquire_slow_permits(&self) -> Option<[SemaphorePermit<'_>; 2]> {
         let waiting = self.waiting_permits.try_acquire().ok()?;
         // The semaphore is never closed.

@@ -10,8 +10,8 @@ use super::{Refusal, State};
 use crate::catalog::OrderChange;
 use crate::kv_config::ORDER_TOPIC_CONFIG;
 
-/// Maximum number of configurations that one call of `migrate_orders_to_catalog` moves. It holds `order_lock`, which
-/// blocks operators' changes.
+/// Maximum number of configurations that one call of `migrate_orders_to_catalog` moves. The call holds `order_lock`,
+/// which blocks operators' changes.
 const MAX_MIGRATED_PER_ROUND: usize = 50;
 
 impl State {
@@ -60,7 +60,8 @@ impl State {
             Err(refusal) if self.catalogs().order_of(topic).is_some() => {
                 return Err(Refusal::error(refusal));
             }
-            // The Raft leader may run a release without this request. Store the value locally; it is migrated later.
+            // The Raft leader may run a release that does not know this request. Store the value locally; it is
+            // migrated later.
             Err(_) => false,
         };
         // The local file keeps the value only if no catalog has taken it.
@@ -71,8 +72,8 @@ impl State {
         .map_err(log_and_refuse)
     }
 
-    /// Moves order configurations from the local file to the catalog, for the topics that a catalog has. A value that
-    /// is already in the catalog wins. Blocks.
+    /// Moves order configurations from the local file to the catalog, if the catalog has their topics. A value that is
+    /// already in the catalog wins. Blocks the thread.
     pub(crate) fn migrate_orders_to_catalog(&self) {
         let _one_at_a_time = self.order_lock.lock();
         let catalogs = self.catalogs();

@@ -15,7 +15,8 @@ use super::{HandlerResult, LockMode, Refusal, State, log_changes, success};
 use crate::registry::{MASTER_ID, UnitList};
 
 impl State {
-    /// The encoded route of a topic. A route that needs no adjustment for the client is cached until it changes.
+    /// The encoded route of a topic. The encoding is cached until the route changes, unless it has to be adjusted for
+    /// the client.
     pub(super) fn route(&self, request: &Command) -> Result<Bytes, Refusal> {
         // RocketMQ reports a missing topic name as an unknown topic "null".
         let header = request.header().unwrap_or(GetRouteInfoRequest {
@@ -35,8 +36,8 @@ impl State {
             true => self.order_of(header.topic),
             false => None,
         };
-        // On request, the route of an ordered topic also has its queues at broker sets that are down, taken from the
-        // catalog.
+        // If the client asks for it, the route of an ordered topic also lists the queues at broker sets that are down.
+        // These come from the catalog.
         let mut absent_queues = Vec::new();
         if request.ext.contains(WITH_ABSENT_SETS) {
             absent_queues = self.catalogs().ordered_queues(header.topic);

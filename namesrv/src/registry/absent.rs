@@ -1,5 +1,5 @@
-//! Remembers the absent sets. Routes drop them at once, but admin tools ask for them: a cluster-wide command would
-//! otherwise skip a stopped set and report success.
+//! Remembers the absent sets. Routes drop them at once, but admin tools need them. Without them, a cluster-wide command
+//! would skip a stopped set and report success.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

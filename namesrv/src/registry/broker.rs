@@ -19,7 +19,7 @@ pub struct Broker {
     members: RwLock<Arc<Members>>,
 }
 
-/// The addresses of a broker name.
+/// The addresses of a broker set.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Members {
     /// Broker id → `ip:port`.

@@ -63,7 +63,7 @@ pub enum Change {
     LateUnregistration { addr: Arc<str> },
     TopicDeleted {
         topic: Arc<str>,
-        /// If given, only at the brokers of this cluster.
+        /// If given, the topic was deleted only at the brokers of this cluster.
         cluster: Option<Arc<str>>,
     },
     /// An administrator changed the permissions at a broker.

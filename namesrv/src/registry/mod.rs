@@ -6,8 +6,8 @@
 //! As in RocketMQ, a [`Broker`] here is a whole broker set, and a *broker name* is the set's name. Its *members* each
 //! have an address and a broker id.
 //!
-//! Invariants: every address of a broker is alive; every broker has an address, every cluster a broker, every topic a
-//! queue; topics only refer to registered brokers; only masters add topics.
+//! Invariants: every address of a broker is alive. Every broker has an address, every cluster has a broker, and every
+//! topic has a queue. Topics refer only to registered brokers, and only masters add topics.
 
 mod absent;
 mod broker;
@@ -75,7 +75,7 @@ pub struct Registry {
     filter_servers: HashMap<Arc<str>, Arc<[String]>>,
     /// For each connection, the addresses whose last registration came on it.
     connections: HashMap<u64, BTreeSet<Arc<str>>>,
-    /// For each broker name, the topics that it has registered as writable, and whose write permission was wiped since.
+    /// For each broker name, the topics from which `wipe_write_permission` has removed the write permission.
     write_wiped_topics: HashMap<Box<str>, HashSet<Box<str>>>,
     rules: Rules,
 }
@@ -86,7 +86,7 @@ struct LiveAddress {
     version: DataVersion,
     connection: u64,
     ha_server_addr: Arc<str>,
-    /// The id of its last registration. Another address may have taken that id since.
+    /// The broker id in this address's last registration. Another address may have taken that id since.
     id: i64,
     displaced: Option<DisplacedSlave>,
 }
@@ -120,8 +120,8 @@ impl Registry {
         self.live.len()
     }
 
-    /// Returns whether the broker must register again, and the version that it registered last. If it need not, the
-    /// query counts as a heartbeat.
+    /// Returns whether the broker must register again, and the version of the topic table that it registered last. If
+    /// it need not register, the query counts as a heartbeat.
     pub fn query_data_version(
         &mut self,
         addr: &str,
@@ -196,8 +196,9 @@ impl Registry {
         }
     }
 
-    /// Applies `change` to the queues of each topic that `pick` selects; `None` removes the queues. Returns the number
-    /// of selected topics. The topics are collected first, so that readers are not blocked meanwhile.
+    /// Applies `change` to the queues of each topic that `pick` selects. Where `change` returns `None`, the queues are
+    /// removed. Returns the number of selected topics. The topics are collected first, so that readers are not blocked
+    /// meanwhile.
     fn change_queues(
         &mut self,
         pick: impl Fn(&str, &Route) -> bool,

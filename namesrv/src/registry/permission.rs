@@ -1,14 +1,14 @@
-//! Removes a broker's write permission from the name server's routes, so that producers avoid the broker before it is
-//! stopped, and restores the permission. The change is only in memory, and is overwritten when the broker next
-//! registers changed topics.
+//! Removes a broker's write permission from the name server's routes, and restores it. Operators use this to steer
+//! producers away from a broker before they stop it. The change is only in memory, and is overwritten when the broker
+//! next registers changed topics.
 
 use minimq_protocol::perm;
 
 use super::{Change, Registry, TopicQueue};
 
 impl Registry {
-    /// Clears the write bit of all queues of a broker name, and remembers which topics had it. Returns the number of
-    /// topics with queues on that broker, writable or not, and the event that describes the change.
+    /// Clears the write bit of all queues of a broker name, and remembers which topics were writable. Returns the
+    /// number of topics with queues on that broker, writable or not, and the event that describes the change.
     pub fn wipe_write_permission(&mut self, broker: &str) -> (usize, Vec<Change>) {
         for entry in &self.view.topics {
             let queue = entry.value().queue_of(broker);

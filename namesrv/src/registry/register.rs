@@ -26,17 +26,18 @@ pub struct Registration<'a> {
     pub id: i64,
     /// Version of its topic table.
     pub version: DataVersion,
-    /// Its topics. The names in the entries count, not the keys. Entries without a name are ignored.
+    /// Its topics. Each topic's name is taken from its entry, not from the map's key. Entries without a name are
+    /// ignored.
     pub topics: &'a BTreeMap<String, TopicConfig>,
-    /// Its filter servers. `None`: not stated, so the known ones remain.
+    /// Its filter servers. With `None`, the known ones remain.
     pub filter_servers: Option<&'a [String]>,
     /// The connection of this registration. Newer connections have higher numbers.
     pub connection: u64,
 }
 
 impl Registration<'_> {
-    /// Whether it contains only one of the broker's topics, as brokers of 4.9.8 send it when a topic is created or
-    /// changed. A complete registration contains at least the system topics.
+    /// Whether the registration contains only one topic. Brokers of 4.9.8 send such a *partial* registration when a
+    /// topic is created or changed. A complete registration contains at least the system topics.
     fn is_partial(&self) -> bool {
         self.topics.len() == 1
     }
@@ -112,8 +113,8 @@ impl Registry {
         self.register_in_cluster(registration, false, now_ms)
     }
 
-    /// Like `register`. The brokers of a cluster that `has_catalog` delete topics without any tool notifying the name
-    /// servers, so a changed registration also removes the topics that it omits.
+    /// Like `register`. With `has_catalog`, a changed registration also removes the topics that it omits. In a cluster
+    /// with a catalog, brokers delete topics without any tool notifying the name servers.
     pub(crate) fn register_in_cluster(
         &mut self,
         registration: &Registration<'_>,
@@ -130,8 +131,8 @@ impl Registry {
         members
             .addrs
             .retain(|other, member_addr| *other == id || &**member_addr != addr);
-        // Ignore the version stored for this address if its broker id is vacant. A promoted slave thus counts as
-        // changed even with the same version, and its topics are stored.
+        // Ignore the version stored for this address if nobody has the broker id under which it now registers. A slave
+        // that has become master thus counts as changed even with the same version, and its topics are stored.
         let known_version = self.live.get(addr).map(|live| live.version);
         let known_version = known_version.filter(|_| members.addrs.contains_key(&id));
         let is_new_version = known_version != Some(registration.version);
@@ -207,10 +208,11 @@ impl Registry {
         })
     }
 
-    /// Gives a slave its id back, if the elected master at `master_addr` took that id while it was a slave itself.
+    /// Gives a slave its broker id back, if the newly elected master at `master_addr` has displaced it.
     ///
-    /// Broker 0 of an elected set follows under its master's configured id. It may learn of the election before that
-    /// master, whose last registration as a slave then displaces it.
+    /// When another broker of its set is elected, broker 0 registers as a slave under the new master's configured id.
+    /// Broker 0 may learn of the election first. The new master then registers once more as a slave under the same id,
+    /// and so displaces broker 0.
     pub(crate) fn restore_displaced_slave(&mut self, set: &str, master_addr: &str) {
         let master = self.live.get_mut(master_addr);
         let Some(slave) = master.and_then(|master| master.displaced.take()) else {
@@ -316,7 +318,7 @@ impl Registry {
         });
     }
 
-    /// HA address and address of a slave's master, if the master is alive.
+    /// For a slave, the replication address and the client address of its master, if the master is alive.
     fn master_of(&self, id: i64, members: &Members) -> Option<(Arc<str>, Arc<str>)> {
         if id == MASTER_ID {
             return None;
@@ -361,9 +363,9 @@ impl Registry {
         }
     }
 
-    /// Stores the topics. If the version is unchanged, stores only those whose route lacks this broker: a partial
-    /// registration was lost, or they were deleted only at this name server. With `mirrors_deletions`, a complete
-    /// registration with a new version also removes the topics that it omits.
+    /// Stores the topics. If the version is unchanged, stores only the topics whose route lacks this broker. That
+    /// happens if a partial registration was lost, or if a topic was deleted only at this name server. With
+    /// `mirrors_deletions`, a complete registration with a new version also removes the topics that it omits.
     fn store_topics(
         &mut self,
         broker: &Arc<Broker>,

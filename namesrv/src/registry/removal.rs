@@ -1,4 +1,4 @@
-//! Removes brokers and topics from the registry. A set is removed with its last address.
+//! Removes brokers and topics from the registry. A set is removed when it loses its last address.
 
 use std::sync::Arc;
 
@@ -14,8 +14,8 @@ pub struct Unregistration<'a> {
 }
 
 impl Registry {
-    /// Removes a broker. Ignored if its address has since registered on a newer connection: the broker was restarted,
-    /// and this request of the old process came late.
+    /// Removes a broker. The request is ignored if the broker's address has since registered on a newer connection: the
+    /// broker was restarted, and this request of the old process came late.
     pub fn unregister(&mut self, unregistration: &Unregistration<'_>) -> Vec<Change> {
         let &Unregistration { addr, connection } = unregistration;
         let is_stale = self

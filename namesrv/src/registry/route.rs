@@ -1,5 +1,5 @@
-//! A topic's queue counts at each broker, with the cached answer to a route request. Topics with equal queues at the
-//! same brokers share one route and therefore one answer ([`Routes`]).
+//! A topic's queue counts at each broker, with the cached answer to a route request. Topics that have the same queues
+//! at the same brokers share one route and therefore one answer ([`Routes`]).
 
 use std::borrow::Borrow;
 use std::collections::HashSet;
@@ -192,7 +192,7 @@ pub(super) struct Routes {
     added_since_sweep: usize,
 }
 
-/// Unused routes are searched for only after at least this many new ones.
+/// A sweep for unused routes happens only after at least this many routes were added.
 const SWEEP_THRESHOLD: usize = 1024;
 
 impl Routes {
@@ -204,8 +204,8 @@ impl Routes {
         let route = Arc::new(Route::new(queues));
         self.all.insert(InternedRoute(route.clone()));
         self.added_since_sweep += 1;
-        // A change of a topic may leave its old route unused. Sweep once the set has more than doubled, which keeps the
-        // amortized cost constant.
+        // A change of a topic may leave its old route unused. Sweep once the number of routes has more than doubled,
+        // which keeps the amortized cost constant.
         if self.added_since_sweep > self.kept_by_last_sweep + SWEEP_THRESHOLD {
             self.sweep();
         }

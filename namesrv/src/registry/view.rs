@@ -33,8 +33,8 @@ pub struct Directory {
     pub clusters: BTreeMap<Arc<str>, BTreeSet<Arc<str>>>,
 }
 
-/// Which topics a listing of RocketMQ's unit mode selects, by the bits of `topicSysFlag`. The numbers are request
-/// codes.
+/// Selects the topics for one of the three lists of RocketMQ's unit mode, by the bits of `topicSysFlag`. The numbers
+/// below are request codes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UnitList {
     /// 311: unit topics.
