@@ -18,7 +18,7 @@
 //! ```
 //!
 //! Each client has a background thread, which pulls, commits and sends heartbeats. The client may be called from any
-//! other thread, including from an asynchronous task, whose thread it then blocks. Hooks and callbacks run on the
+//! other thread, including from an asynchronous task. A call blocks the calling thread. Hooks and callbacks run on the
 //! background thread; if they call the same client, the call returns an error instead of deadlocking.
 
 use std::panic::{AssertUnwindSafe, resume_unwind};
@@ -86,8 +86,8 @@ impl BackgroundRuntime {
         result.unwrap_or_else(|panic| resume_unwind(panic))
     }
 
-    /// On the background thread, which must not block, this only drops the future. The asynchronous client, producer or
-    /// consumer then shuts down once its handles are dropped.
+    /// On the background thread, which must not block, this only drops `shutdown` without running it. The asynchronous
+    /// client, producer or consumer then shuts down once its handles are dropped.
     fn run_shutdown(&self, shutdown: impl Future<Output = ()> + Send + 'static) {
         let _ = self.run(shutdown.map(Ok));
     }
@@ -199,7 +199,8 @@ impl Drop for Producer {
 }
 
 /// The blocking form of [`PullConsumer::messages`]: iterate over `&consumer`, and [acknowledge](Received::ack) each
-/// message. Threads can share it. A drop commits what was acknowledged, leaves the group, and waits for both.
+/// message. Threads can share it. Dropping the consumer blocks until it has committed the acknowledged messages and
+/// left the group.
 #[derive(Debug)]
 pub struct Consumer {
     consumer: PullConsumer,

@@ -84,7 +84,8 @@ impl ClientBuilder {
     /// The instance name in the client id, `ip@instance`. The default consists of the process id and a random number,
     /// so that it is unique even between containers. Two running clients must never have the same name.
     ///
-    /// A broadcasting consumer's offset file is named after it, so such a consumer needs the same name after a restart.
+    /// A broadcasting consumer's offset file is named after the instance, so such a consumer needs the same name after
+    /// a restart.
     pub fn instance(mut self, name: impl Into<String>) -> Self {
         self.settings.instance = Some(name.into());
         self
@@ -111,9 +112,9 @@ impl ClientBuilder {
         self
     }
 
-    /// As [`credentials`](Self::credentials), but asks `provider` for each request, so that they can change while the
-    /// client runs. It must be quick and must not use the client: fetch secrets in a task of your own. If it panics,
-    /// the credentials that it returned last are used.
+    /// As [`credentials`](Self::credentials), but calls `provider` for each request, so that the credentials can change
+    /// while the client runs. `provider` must be quick and must not use the client: fetch secrets in a task of your
+    /// own. If it panics, the credentials that it returned last are used.
     ///
     /// ```no_run
     /// # use minimq_client::*;
@@ -140,7 +141,8 @@ impl ClientBuilder {
         self
     }
 
-    /// Uses TLS, and accepts only servers whose certificates a CA in this PEM file has signed. Needs the feature `tls`.
+    /// Uses TLS, and accepts only servers whose certificates are signed by a CA in this PEM file. Needs the feature
+    /// `tls`.
     pub fn tls_ca(self, authorities: impl Into<PathBuf>) -> Self {
         self.tls(ClientTls {
             enable: true,
@@ -157,7 +159,7 @@ impl ClientBuilder {
         self
     }
 
-    /// Time limit of requests that have none of their own: 3 s by default.
+    /// Time limit of requests that have no limit of their own: 3 s by default.
     pub fn request_timeout(mut self, timeout: Duration) -> Self {
         self.settings.request_timeout = timeout;
         self
@@ -169,8 +171,8 @@ impl ClientBuilder {
         self
     }
 
-    /// If a request has timed out and nothing was received for this long, the connection is replaced: 25 s by
-    /// default. Choose more than the longest pause of a broker. A request that times out earlier fails without
+    /// If a request has timed out and nothing was received for this long, the connection is replaced: 25 s by default.
+    /// Choose a time longer than the longest pause of a broker. A request that times out earlier fails without
     /// affecting the connection. At most 18 hours.
     pub fn max_silence(mut self, time: Duration) -> Self {
         self.max_silence = time;

@@ -1,5 +1,6 @@
 //! The state that all producers and consumers of one [`Client`](crate::Client) share (`MQClientInstance` of RocketMQ
-//! 4.9.8). They register here as *members*, and the application holds *handles* to them.
+//! 4.9.8). Each producer and consumer registers here as a *member* of the client, and the application holds *handles*
+//! to it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -242,7 +243,7 @@ impl Core {
         join_all(consumers.iter().map(|member| member.stop())).await;
         self.cleanup_tasks.close();
         self.cleanup_tasks.wait().await;
-        // Producers of traces end last, because they send the traces of the others.
+        // Stop the producers that send traces last, because the other producers' traces go through them.
         for is_trace_producer in [false, true] {
             let producers: Vec<_> = self
                 .producers

@@ -141,7 +141,7 @@ impl Delivery {
         &self.shared.failure
     }
 
-    /// The topic to which the message was sent. This is also true if it was delivered again from the group's retry
+    /// The topic to which the message was sent. A redelivery from the group's retry topic also returns that original
     /// topic.
     pub fn topic(&self) -> &str {
         &self.shared.topic
@@ -232,8 +232,8 @@ impl Delivery {
         }
     }
 
-    /// The error text recorded in this process, to attach to a retry or dead letter. With `None`, the message keeps its
-    /// stored text.
+    /// The error text recorded in this process, to attach to a retry or dead letter. With `None`, the message keeps the
+    /// error text that it already has.
     pub(crate) fn error_to_report(&self) -> Option<String> {
         let earlier = || self.local_error.as_deref().map(str::to_owned);
         self.shared.failure.text().or_else(earlier)

@@ -1,5 +1,5 @@
 //! Opens the client's connections, directly or through a gateway. A direct connection to a broker is checked against
-//! the broker's registered fingerprint, because behind mapped ports an address may lead to another cluster.
+//! the broker's registered fingerprint, because an address behind a port mapping may lead to another cluster.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -61,7 +61,7 @@ impl Dialler {
         Err(failures.join("; ").into())
     }
 
-    /// Verifies the server's fingerprint if one is known. For a filter server, verifies that of its broker.
+    /// Verifies the server's fingerprint if one is known. For a filter server, verifies its broker's fingerprint.
     async fn dial_directly(&self, addr: &str, mut attempt: Attempt<'_>) -> OpenResult {
         let (connection, remoting) = (attempt.dial(addr).await?, attempt.client);
         let fingerprints = &self.name_servers.fingerprints;
@@ -149,8 +149,8 @@ async fn open_relayed_connection(
     }
 }
 
-/// Whether a name server's cluster listing has a broker at `addr` that registered either this fingerprint or no
-/// fingerprint.
+/// Whether a name server's cluster listing has a broker at `addr`, and that broker has registered either this
+/// fingerprint or none.
 fn listing_confirms_broker(listing: &Command, addr: &str, fingerprint: Option<&str>) -> bool {
     match fingerprints_in(listing).find(|(listed, _)| *listed == addr) {
         Some((_, registered)) => fingerprint == Some(registered),

@@ -1,8 +1,8 @@
 //! Tracks whether a client call that makes several requests may already have changed something on a server.
 //!
-//! Applications take [`Error::never_sent`] to mean that a failed call is safe to repeat. But the failed request may be
-//! unsent while another request of the same call has taken effect. The error is then wrapped in `Error::Interrupted`,
-//! for which `never_sent` is false. Pass only the results of mutating requests to `SideEffects`.
+//! Applications take [`Error::never_sent`] to mean that a failed call is safe to repeat. But even if the failed request
+//! was never sent, another request of the same call may have taken effect. The error is then wrapped in
+//! `Error::Interrupted`, for which `never_sent` is false. Pass only the results of mutating requests to `SideEffects`.
 
 use crate::error::{Error, Result};
 

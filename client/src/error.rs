@@ -46,17 +46,17 @@ pub enum Error {
     /// [`Delivery::json`](crate::Delivery::json) cannot deserialize the body as the requested type.
     #[error("{reason}")]
     Undecodable {
-        /// The type, and where the body differs from it.
+        /// Names the type, and says where the body differs from it.
         reason: Arc<str>,
     },
     /// The message was not sent, because an earlier message with the same key has failed, and sending it would break
     /// their order.
     #[error("not sent, because an earlier message with its key has failed: {source}")]
     EarlierFailed {
-        /// The error of that message.
+        /// The error of the earlier message.
         source: Box<Error>,
     },
-    /// No name server has answered, or only one that is cut off from the others.
+    /// No name server has answered, or the one that has is cut off from the others.
     #[error("{}", describe_name_servers(.tried, .source))]
     NameServers {
         /// The addresses tried, joined by `;`.
@@ -97,8 +97,8 @@ pub enum Error {
         /// The broker's name.
         broker_name: String,
     },
-    /// A message could not be acknowledged or changed, because this delivery of it is no longer current, for example
-    /// after a redelivery.
+    /// A message could not be acknowledged, retried, rejected or kept invisible, because this delivery of it is no
+    /// longer current, for example after a redelivery.
     #[error("{reason}")]
     StaleReceipt {
         /// What the broker said.
@@ -294,7 +294,7 @@ pub enum Error {
         queue: MessageQueue,
         /// The message's offset.
         offset: i64,
-        /// What holds it up.
+        /// Why the message is not finished.
         reason: String,
     },
     /// The members of a group differ in their topics or filters, so some messages reach none of them.
@@ -308,7 +308,7 @@ pub enum Error {
         /// The topic.
         topic: String,
     },
-    /// A call has made several requests. One could not be sent, but another may have taken effect.
+    /// A call has made several requests. One of them could not be sent, but another may have taken effect.
     #[error("{source}; another request of this call may have taken effect")]
     Interrupted {
         /// Why the call did not finish.
@@ -338,7 +338,7 @@ fn replace_faq_link(remark: &str) -> String {
 }
 
 impl Error {
-    /// Whether a broker does not know the present subscription yet. It will after the next heartbeat.
+    /// Whether a broker does not know the present subscription yet. The next heartbeat tells it.
     pub(crate) fn is_subscription_unknown(&self) -> bool {
         use minimq_protocol::code::response;
         let codes = [

@@ -35,8 +35,8 @@ pub enum ErrorKind {
 }
 
 impl Error {
-    /// The class of this error. One that wraps another, such as [`SendFailed`](Self::SendFailed), has the class of its
-    /// cause.
+    /// The class of this error. An error that wraps another, such as [`SendFailed`](Self::SendFailed), has the class of
+    /// its cause.
     pub fn kind(&self) -> ErrorKind {
         match self {
             Self::SendFailed { source, .. }
@@ -90,8 +90,8 @@ impl Error {
     }
 }
 
-/// `None` unless access control has refused. Brokers use the same result codes for transient failures, so the error
-/// text (`remark`) has to be inspected.
+/// `None` unless access control has refused the request. Brokers use the same result codes for transient failures, so
+/// the error text (`remark`) has to be inspected.
 fn access_failure(code: i32, remark: &str) -> Option<ErrorKind> {
     let has_any = |parts: &[&str]| parts.iter().any(|part| remark.contains(part));
     let names_exception = has_any(&[

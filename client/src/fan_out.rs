@@ -19,8 +19,8 @@ use crate::error::{Error, Result};
 /// How long a caller waits for the other servers after one has answered.
 const GRACE: Duration = Duration::from_secs(1);
 
-/// The result of a background request, which runs whether or not this is awaited. The result is [`Error::Closed`] if
-/// the request was abandoned, for example because the client stopped.
+/// The result of a background request, which runs whether or not the result is awaited. The result is [`Error::Closed`]
+/// if the request was abandoned, for example because the client stopped.
 pub(crate) type PendingRequest = Shared<BoxFuture<'static, Result<()>>>;
 
 /// Runs a request in its own task, which ends with the client. `request` must not hold an `Arc<Core>` while it waits,
@@ -53,7 +53,8 @@ pub(crate) async fn wait(requests: Vec<PendingRequest>, timeout: Duration) {
 }
 
 /// Serialises the requests that send the client's current state to servers. Each server has at most one update in
-/// flight, so that an old state cannot overtake a new one, and at most one waiting, so that updates do not pile up.
+/// flight, so that an old state cannot overtake a new one. At most one more update waits, so that updates do not pile
+/// up.
 #[derive(Default)]
 pub(crate) struct StateUpdates(DashMap<String, Arc<ServerUpdates>>);
 
@@ -70,7 +71,7 @@ impl StateUpdates {
     }
 
     /// Runs `update` once the update in flight has ended. If another update is already waiting, drops `update` and
-    /// returns the waiting one, which has not read the client's state yet and so will send the latest.
+    /// returns the waiting one. That one has not read the client's state yet, so it will send the latest state.
     pub(crate) fn start(
         &self,
         core: &Core,

@@ -160,13 +160,14 @@ impl Subscription {
         })
     }
 
-    /// Increases the version after the consumer's queues in the topic have changed, so that brokers accept the change.
+    /// Increases the version after the consumer's queues in the topic have changed, so that brokers take the
+    /// subscription as a new one.
     pub(crate) fn bump_version(&self) {
         self.version.fetch_max(now_ms(), Ordering::Relaxed);
     }
 
-    /// Brokers keep the subscription with the highest version. Makes this one newer than `old`, whose version may
-    /// have been increased after this one was created.
+    /// Gives this subscription a higher version than `old`, because brokers keep the one with the highest version.
+    /// `old` may have been bumped after this subscription was created.
     pub(crate) fn supersede(&self, old: &Self) {
         self.version.fetch_max(old.version() + 1, Ordering::Relaxed);
     }
@@ -188,7 +189,7 @@ impl Subscription {
         if self.is_sql() { "SQL92" } else { "TAG" }
     }
 
-    /// The expression, or the class name.
+    /// The tag or SQL expression, or the name of a WebAssembly filter.
     pub(crate) fn expression(&self) -> &str {
         match &self.filter.kind {
             Kind::Tags(_) => &self.tags.text,

@@ -10,8 +10,8 @@ use parking_lot::Mutex;
 #[derive(Debug, Default)]
 pub(crate) struct HandlerFailure(Mutex<FailureDetails>);
 
-// Applications use a `Delivery` inside `catch_unwind`, which requires this trait. It holds because each field is
-// replaced as a whole, so a panic cannot leave one half-updated.
+// Applications use a `Delivery` inside `catch_unwind`, which requires this trait. Implementing it is sound because each
+// field is replaced as a whole, so a panic cannot leave a field half-updated.
 impl std::panic::RefUnwindSafe for HandlerFailure {}
 
 #[derive(Debug, Default)]

@@ -15,7 +15,7 @@ use crate::core::{Core, VERSION};
 use crate::error::Error;
 use crate::fan_out::{self, PendingRequest, check_accepted};
 
-/// Shortest time between two heartbeats that were requested by events.
+/// Shortest time between two heartbeats, however often `request_heartbeat` is called.
 const MIN_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Clone)]
@@ -52,15 +52,15 @@ impl Core {
             .collect()
     }
 
-    /// Queues a heartbeat behind any that is in flight to this broker. It ends with `Error::Closed` if no group is left
-    /// to register.
+    /// Queues a heartbeat behind any that is in flight to this broker. The heartbeat ends with `Error::Closed` if no
+    /// group is left to register.
     pub(crate) fn start_heartbeat(&self, broker: &str) -> PendingRequest {
         let (core, remoting) = (self.weak.clone(), self.remoting.clone());
         let (addr, timeout) = (broker.to_owned(), self.settings.request_timeout);
         let heartbeat = async move {
             // Read the groups only after connecting. If the client leaves a group while this is connecting,
-            // `unregister` skips this broker, as it has no connection yet. A list read before that would register the
-            // group again.
+            // `unregister` skips this broker, which has no connection yet. A list that was read before connecting would
+            // then register the group again.
             let connection = remoting.connect(&addr).await?;
             let data = core.upgrade().ok_or(Error::Closed)?.heartbeat_data();
             if data.producer_data_set.is_empty() && data.consumer_data_set.is_empty() {

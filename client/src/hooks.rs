@@ -110,7 +110,8 @@ pub struct TransactionEnd<'a> {
 
 /// Observes the sends of a producer.
 pub trait SendHook: Send + Sync {
-    /// Properties to add to a message, unless it has them. Called once for each message, in the task that sends it.
+    /// Returns properties to add to a message. Those that the message already has are left unchanged. Called once for
+    /// each message, in the task that sends it.
     fn properties(&self, message: &Message) -> Vec<(String, String)> {
         let _ = message;
         Vec::new()

@@ -93,7 +93,7 @@
 //!   [drain time](PushConsumerBuilder::drain). A crash, a failover or a repeated send can cause duplicates, so make
 //!   handlers idempotent.
 //! * **Order.** An ordered handler gets the messages of a queue (with `receiving(true)`: of a message group) one after
-//!   another. It is cancelled before its queue goes to another consumer.
+//!   another. The handler is cancelled before its queue goes to another consumer.
 //! * **One hung server** does not stop the messages of the other brokers, and sends that can choose another broker
 //!   still succeed.
 //!
@@ -115,10 +115,11 @@
 //!
 //! - Broker id 0 is the master of a set.
 //! - A broker's *fingerprint* identifies it, so that a client notices an address that leads to another cluster.
-//! - A *provisional* route stands for a topic that brokers will create at the first send. It is derived from the route
-//!   of their template topic.
-//! - A *lost* master has left a route, and is expected back.
-//! - A topic's *order configuration* is a fixed list of brokers and queue counts at the name servers.
+//! - Brokers can create a topic at its first send, by copying a *template* topic. Until then the client uses a
+//!   *provisional* route, derived from the template's route.
+//! - A *lost* master has disappeared from a topic's route, and is expected to return.
+//! - A topic's *order configuration* is a fixed list of its brokers and their queue counts, which the name servers keep
+//!   for ordered sends.
 #![forbid(unsafe_code)]
 
 pub mod admin;

@@ -21,7 +21,7 @@ use crate::route_table::FailedFetch;
 const MIN_ERROR_REFRESH_INTERVAL: Duration = Duration::from_millis(700);
 
 impl Core {
-    /// Leaves the route table unchanged.
+    /// Asks a name server for the route, and does not cache it.
     pub(crate) async fn fetch_route(&self, topic: &str) -> Result<Route> {
         self.fetch_route_within(topic, self.settings.request_timeout)
             .await
@@ -33,7 +33,7 @@ impl Core {
             accept_standard_json_only: Some(true),
         };
         let mut request = Command::request_with(request::GET_ROUTEINFO_BY_TOPIC, &header);
-        // Identify as a Rust client, for which the route lists the master's own address rather than a load balancer's.
+        // Identify as a Rust client. The route then lists the master's own address rather than a load balancer's.
         request.language = minimq_protocol::Language::Rust;
         let answered = self.name_servers.call(&self.remoting, &request, timeout);
         let (addr, answer) = match answered.await {
@@ -63,8 +63,9 @@ impl Core {
         }
     }
 
-    /// A name server without a majority closes the connection when it is asked for a route, but answers other requests.
-    /// Returns the error that says so, if one answers.
+    /// A name server that cannot reach a majority of the name servers closes the connection when it is asked for a
+    /// route, but answers other requests. So this sends another request. If a server answers it, returns an error that
+    /// names the missing majority as the cause.
     async fn find_lone_name_server(&self, timeout: Duration) -> Option<CallError> {
         let request = Command::request(request::GET_BROKER_CLUSTER_INFO);
         let answered = self.name_servers.call(&self.remoting, &request, timeout);
@@ -75,7 +76,7 @@ impl Core {
         })
     }
 
-    /// `deadline` may come before the request's own timeout.
+    /// Runs `lookup`, but fails at `deadline`, which may come before the request's own timeout.
     pub(crate) async fn with_lookup_deadline<T>(
         &self,
         topic: &str,
@@ -125,7 +126,8 @@ impl Core {
             .entry(topic.into())
             .or_default()
             .clone();
-        // Only one task at a time fetches a topic's route. Those that waited here reuse its route or its failure.
+        // Only one task at a time fetches a topic's route. Tasks that have waited here reuse that task's route or
+        // failure.
         let _fetching = lock.lock().await;
         if let Some(cached) = self.routes.topics.get(topic)
             && cached.fetched_at + max_age >= started
@@ -169,8 +171,8 @@ impl Core {
         }
     }
 
-    /// Rate-limited, because all queues of a broker fail together. Failed refreshes count towards the limit too, since
-    /// the name servers may not know the topic meanwhile.
+    /// These refreshes are rate-limited, because all queues of a broker fail together. Failed refreshes count towards
+    /// the limit too, since the name servers may not know the topic for a while.
     pub(crate) async fn refresh_route_after_error(&self, topic: &str) {
         if self
             .routes

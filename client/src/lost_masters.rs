@@ -11,8 +11,8 @@ use crate::core::Core;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Runs until the client is dropped. Each round makes one route request for each lost master, however many topics it
-/// had.
+/// Runs until the client is dropped. Each round makes one route request for each lost master, however many topics that
+/// master had.
 pub(crate) async fn poll_lost_masters(core: Weak<Core>) {
     for round in 0_usize.. {
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -25,7 +25,7 @@ pub(crate) async fn poll_lost_masters(core: Weak<Core>) {
     }
 }
 
-/// By broker name: the consumed topics whose routes have lost its master.
+/// For each broker set with a lost master: the consumed topics from whose routes that master has disappeared.
 fn lost_masters(core: &Core) -> BTreeMap<String, Vec<String>> {
     let mut lost: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for topic in core.consumed_topics() {

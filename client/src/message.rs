@@ -32,7 +32,7 @@ pub struct Message {
     key_with_space: Option<Box<str>>,
     pub(crate) delay_level: i32,
     no_wait: bool,
-    /// Whether the producer has added the properties of its hooks and its namespace.
+    /// Whether the producer has already added the properties that come from its hooks and its namespace.
     pub(crate) has_producer_properties: bool,
     user_properties: Vec<(String, String)>,
     /// Properties with reserved names. Only this library sets them.
@@ -173,7 +173,7 @@ impl Message {
                 .any(|(name, _)| name == name::SHARDING_KEY)
     }
 
-    /// Gives the message an identity of the application's own, such as an order number. A topic with the attribute
+    /// Gives the message an id of the application's choice, such as an order number. A topic with the attribute
     /// `dedup.window` stores only the first message with this id within the window, whatever the bodies and the
     /// producers are. The receipts of the others [say so](crate::SendReceipt::is_duplicate).
     ///

@@ -71,8 +71,8 @@ impl NameServers {
         self.state.read().behind_gateway.clone()
     }
 
-    /// A gateway adds `GATEWAY_FIELD`, which tells the client to reach every server through it, and lists the name
-    /// servers behind it.
+    /// Remembers the fingerprints in an answer, and whether it came from a gateway. A gateway adds `GATEWAY_FIELD`,
+    /// which lists the name servers behind it. The client then reaches every server through the gateway.
     pub(crate) fn record_answer(&self, answer: &Command) {
         self.fingerprints.record(answer);
         self.state.write().behind_gateway = answer.ext.get(GATEWAY_FIELD).map(parse);
@@ -117,7 +117,8 @@ impl NameServers {
                 }
                 Ok(Some((_, Err(error)))) => {
                     tracing::debug!(%error, "name server does not answer");
-                    // A server that has closed the connection is running, and its error tells more.
+                    // Prefer the error of a server that has closed the connection. That server is running, so its error
+                    // tells more.
                     last_error = last_error.filter(is_closed).or(Some(error));
                 }
                 Ok(None) => break,

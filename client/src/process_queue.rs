@@ -12,7 +12,8 @@ pub(crate) struct BufferLimits {
     pub(crate) messages: usize,
     /// The total size of the bodies.
     pub(crate) bytes: usize,
-    /// Maximum offset distance between the first and the last unfinished message. `None` for ordered consumption.
+    /// The maximum *span*: the offset distance between the first and the last unfinished message. `None` means no
+    /// limit.
     pub(crate) span: Option<i64>,
 }
 
@@ -20,7 +21,7 @@ pub(crate) struct BufferLimits {
 pub(crate) struct ProcessQueue<M> {
     /// Each message with its offset, in offset order.
     waiting: VecDeque<(i64, M)>,
-    /// The sizes of the messages, by offset.
+    /// The size of each unfinished message, by offset.
     unfinished: BTreeMap<i64, usize>,
     bytes: usize,
     next_offset: i64,
@@ -72,7 +73,8 @@ impl<M> ProcessQueue<M> {
         }
     }
 
-    /// The offset to commit: that of the first unfinished message, or if there is none, the offset of the next pull.
+    /// The offset to commit: the offset of the first unfinished message, or if there is none, the offset of the next
+    /// pull.
     pub(crate) fn committable_offset(&self) -> i64 {
         self.unfinished
             .keys()

@@ -18,14 +18,15 @@ pub enum Allocation {
     Average,
     /// The members get one queue each in turn.
     AverageByCircle,
-    /// By a hash ring with this many virtual nodes for each member. If the members change, few queues move.
+    /// A hash ring assigns the queues. If the members change, few queues move.
     ConsistentHash {
         /// Virtual nodes for each member. RocketMQ's clients use 10.
         virtual_nodes: usize,
     },
     /// Always these queues, whatever the other members do.
     Fixed(Vec<MessageQueue>),
-    /// Only queues of brokers that are named `room@…` with one of these rooms, shared evenly.
+    /// Only the queues of brokers in these rooms are consumed, and they are shared evenly. A broker's name gives its
+    /// room, as in `room@…`.
     MachineRoom(BTreeSet<String>),
     /// Members get the queues of their own room. Queues of rooms without members are shared by all.
     Nearby {
@@ -48,8 +49,7 @@ pub trait Rooms: Send + Sync {
 
 /// An allocation that the application implements.
 pub trait CustomAllocation: Send + Sync {
-    /// The queues of the member `client_id`. Both lists are sorted. Over all members, each queue should be returned
-    /// exactly once.
+    /// The queues of the member `client_id`. Both lists are sorted. Each queue should go to exactly one member.
     fn allocate(
         &self,
         client_id: &str,
@@ -102,7 +102,7 @@ impl Allocation {
         let mut assigned: Vec<MessageQueue> = Vec::new();
         let mut is_member = false;
         // If a broker has not yet noticed the end of an old connection, it lists this client twice. The other members
-        // leave both shares to it, so it must take both.
+        // leave two shares of the queues to this client, so it must take both.
         for (index, _) in member_ids
             .iter()
             .enumerate()

@@ -28,7 +28,7 @@ pub(crate) struct BrokerRequests {
 }
 
 impl BrokerRequests {
-    /// The `Core` is created after this handler.
+    /// Needed because the `Core` is created after this handler.
     pub(crate) fn set_core(&self, core: &Arc<Core>) {
         let _ = self.core.set(Arc::downgrade(core));
     }
@@ -72,7 +72,7 @@ impl ServerRequests for BrokerRequests {
     }
 }
 
-/// An error is the remark with which the caller refuses the request.
+/// On an error, the caller refuses the request, with the error's text as the remark.
 fn handle(core: &Arc<Core>, command: &Command, answers: &mut Answers<'_>) -> Result<(), String> {
     match command.code {
         request::NOTIFY_CONSUMER_IDS_CHANGED => {

@@ -64,7 +64,7 @@ impl Route {
             .is_some_and(|addrs| addrs.contains_key(&0))
     }
 
-    /// The master of a random broker, or a slave if it has no master.
+    /// The master of a random broker, or a slave if that broker set has no master.
     pub fn any_broker(&self) -> Option<&str> {
         let brokers = &self.data.broker_datas;
         let first = random::below(brokers.len());
@@ -73,7 +73,7 @@ impl Route {
             .find_map(|broker| any_address(&broker.broker_addrs))
     }
 
-    /// One address of each broker: the master, or a slave if there is no master.
+    /// One address for each broker set: the master, or a slave if there is no master.
     pub fn each_broker(&self) -> impl Iterator<Item = (&str, &str)> {
         self.data
             .broker_datas
@@ -89,8 +89,8 @@ impl Route {
             .map_or(&[], Vec::as_slice)
     }
 
-    /// The route to use for a topic that brokers will create on the first send. `self` is the route of the default
-    /// topic from which they copy the settings. The result has up to `queues` queues at each broker.
+    /// The route to use for a topic that brokers will create on the first send. `self` is the route of the template
+    /// topic. The result has up to `queues` queues at each broker.
     pub(crate) fn for_new_topic(&self, topic: &str, queues: i32) -> Self {
         let mut data = self.data.clone();
         for queue_data in &mut data.queue_datas {
@@ -150,7 +150,7 @@ fn writable_queues(topic: &str, data: &TopicRouteData) -> Vec<MessageQueue> {
     queues
 }
 
-/// Parses the fixed queue list of an ordered topic (`orderTopicConf`), as in `broker-a:4;broker-b:4`.
+/// Parses a topic's order configuration (`orderTopicConf`), as in `broker-a:4;broker-b:4`.
 pub(crate) fn ordered_queues(topic: &str, order: &str) -> Vec<MessageQueue> {
     let mut queues = Vec::new();
     for (broker, count) in order.split(';').filter_map(|item| item.split_once(':')) {

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use crate::error::Error;
 use crate::route::Route;
 
-/// After this time a lost master is no longer polled for, and only the periodic refresh finds it again.
+/// After this time the client stops polling for a lost master. Only the periodic route refresh can then find it again.
 const LOST_MASTER_EXPIRY: Duration = Duration::from_secs(24 * 3600);
 
 #[derive(Debug, Default)]
@@ -20,7 +20,7 @@ pub(crate) struct RouteTable {
     pub(crate) topics: DashMap<Arc<str>, CachedRoute>,
     /// By topic: held while its route is fetched.
     pub(crate) fetch_locks: DashMap<Arc<str>, Arc<tokio::sync::Mutex<()>>>,
-    /// By topic: the last fetch, if no name server answered it.
+    /// By topic: the error of the last fetch, if no name server answered it.
     pub(crate) failed_fetches: DashMap<Arc<str>, FailedFetch>,
     /// By topic: the broker names whose masters have left its route, and when they left.
     lost: DashMap<Arc<str>, BTreeMap<String, Instant>>,
@@ -39,6 +39,7 @@ pub(crate) struct CachedRoute {
     pub(crate) fetched_at: Instant,
 }
 
+/// Kept so that the tasks that waited for this fetch share its error.
 #[derive(Debug)]
 pub(crate) struct FailedFetch {
     pub(crate) ended: Instant,
@@ -138,7 +139,7 @@ impl RouteTable {
         let mut newest: HashMap<String, Instant> = HashMap::new();
         for cached in &self.topics {
             for broker in &cached.route.data.broker_datas {
-                // If several routes contain the broker, the one that was fetched last has its present addresses.
+                // If several routes contain the broker, take its addresses from the route that was fetched last.
                 let seen = newest.get(&broker.broker_name);
                 if seen.is_none_or(|seen| *seen < cached.fetched_at) {
                     newest.insert(broker.broker_name.clone(), cached.fetched_at);

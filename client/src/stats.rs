@@ -37,8 +37,8 @@ pub struct ConsumerFigures {
     pub consumed: u64,
     /// Deliveries on which a handler has failed.
     pub failed: u64,
-    /// Messages that this consumer has made dead letters, by rejecting them or by failing on their last attempt. Those
-    /// that a broker gives up on its own, for example because nobody has acknowledged them, are not counted.
+    /// Messages that this consumer has made dead letters, by rejecting them or by failing on their last attempt. Dead
+    /// letters that a broker makes by itself, for example because nobody has acknowledged a message, are not counted.
     pub dead_letters: u64,
     /// Calls of the handler that have ended.
     pub handler_calls: u64,

@@ -16,9 +16,9 @@ const TRACEPARENT: &str = "traceparent";
 const TRACESTATE: &str = "tracestate";
 
 /// A hook for producers and push consumers. Messages get the context of the span in which they are sent, and handlers
-/// run in a child of it. A handler of several messages runs in a span with a link to each.
+/// run in a child of that span. A handler of several messages runs in a span that links to each message's span.
 ///
-/// The span of a handler that does not succeed has the `error.type` `failed`, `timed_out` or `panicked`.
+/// If a handler does not succeed, its span's `error.type` is `failed`, `timed_out` or `panicked`.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct TraceContext;
 
@@ -86,7 +86,7 @@ pub fn span_of(message: &Delivery) -> Span {
 }
 
 /// Creates a `process` span whose fields follow OpenTelemetry's conventions for messaging. `batch` is empty for a
-/// single message; otherwise `message` is its first.
+/// single message; otherwise `message` is the first of the batch.
 fn new_span(message: &Delivery, batch: &[Delivery]) -> Span {
     // Name the topic only if all messages share it. A batch of retries may have several topics.
     let topic =

@@ -38,8 +38,8 @@ impl Admin {
     pub async fn cluster_info_at(&self, name_server: &str) -> Result<ClusterInfo> {
         let request = with_lookup_fields(Command::request(request::GET_BROKER_CLUSTER_INFO));
         let answer = self.call(name_server, request).await?;
-        // An answer also says whether there is a gateway, and has the brokers' fingerprints. Remember these only if it
-        // comes from one of the client's configured name servers.
+        // The answer also says whether there is a gateway, and has the brokers' fingerprints. Remember both only if the
+        // answer comes from one of the client's configured name servers.
         if self.core.name_servers.list().contains(&name_server.into()) {
             self.core.name_servers.record_answer(&answer);
         }
@@ -68,15 +68,15 @@ impl Admin {
         Ok(found.table)
     }
 
-    /// Replication progress (907): a master reports that of its slaves, a slave its own. RocketMQ 4.x brokers do not
-    /// support the request.
+    /// Replication progress (907): a master reports the progress of its slaves, and a slave reports its own. RocketMQ
+    /// 4.x brokers do not support the request.
     pub async fn replication(&self, addr: &str) -> Result<HaRuntimeInfo> {
         let request = Command::request(request::GET_BROKER_HA_STATUS);
         self.fetch(addr, request, HaRuntimeInfo::from_json).await
     }
 
-    /// The address of the leader among the name servers that elect masters, or `None` if they have no leader (1005).
-    /// Name servers that do not take part in elections, and those of RocketMQ 4.x, do not support the request.
+    /// The address of the leader among the name servers that elect masters, or `None` if they have no leader (1005). A
+    /// name server does not support the request if it takes no part in elections, or is RocketMQ 4.x.
     pub async fn leading_name_server(&self, name_server: &str) -> Result<Option<String>> {
         let request = Command::request(request::CONTROLLER_GET_METADATA_INFO);
         let answer = self.call(name_server, request).await?;
@@ -148,7 +148,7 @@ impl Admin {
         Ok(header_of::<WipeWritePermOfBrokerResponse>(name_server, &answer)?.wipe_topic_count)
     }
 
-    /// Restores the write permission (327). Returns the number of topics.
+    /// Undoes `wipe_write_permission` at one name server (327). Returns the number of topics.
     pub async fn add_write_permission(&self, name_server: &str, broker_name: &str) -> Result<i32> {
         let request = Command::request_with(
             request::ADD_WRITE_PERM_OF_BROKER,

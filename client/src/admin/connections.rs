@@ -91,7 +91,7 @@ impl Admin {
             .await
     }
 
-    /// The state of a running consumer (307). The broker forwards the request to it.
+    /// The state of a running consumer (307). The broker forwards the request to the consumer.
     pub async fn running_info(
         &self,
         group: &str,

@@ -22,8 +22,8 @@ use super::{Admin, Expression, PullRequest};
 use crate::Delivery;
 use crate::error::{Error, Result};
 
-/// The broker set that stores a message. It is passed on as a `Result`, because some states can be determined even if
-/// the lookup has failed.
+/// The result of looking up the broker set that stores a message. A failure is passed on too, because some
+/// `TrackState`s can be determined without the set.
 pub(super) type BrokerSetLookup = Result<Option<BrokerData>>;
 
 /// Whether a group has consumed a message.
@@ -115,7 +115,8 @@ impl Admin {
         self.fetch(addr, request, BrokerStatsData::from_json).await
     }
 
-    /// For each queue of a topic, the store times of its oldest and newest message and of the group's position (303).
+    /// For each queue of a topic, when three messages were stored: the oldest, the newest, and the one at the group's
+    /// position (303).
     pub async fn consume_time_span(&self, topic: &str, group: &str) -> Result<Vec<QueueTimeSpan>> {
         let mut all = Vec::new();
         for (_, addr) in self.brokers_of(topic).await? {
@@ -244,8 +245,8 @@ impl Admin {
         let Some((queue, offsets)) = entry else {
             return Ok((TrackState::Unknown, None));
         };
-        // All messages before this range are consumed. In receive mode it spans from the oldest unacknowledged message
-        // to the next undelivered one. Otherwise it is empty, at the committed offset.
+        // All messages before this range are consumed. In receive mode the range extends from the oldest unacknowledged
+        // message to the next undelivered one. In pull mode it is empty, and lies at the committed offset.
         let (in_flight_range, message_offset) = match receive_mode_queues
             .iter()
             .find(|progress| progress.queue == *queue)

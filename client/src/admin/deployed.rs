@@ -1,7 +1,7 @@
 //! Admin requests for deployed filters (request codes 31030 to 31035).
 //!
 //! Each master stores the filters for itself and its slaves, so a change goes to all masters. That includes masters
-//! without the topic, which may later get the topic or a retried message of it.
+//! without the topic, because they may later get the topic, or a retry of one of its messages.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use super::Admin;
 use crate::effects::SideEffects;
 use crate::error::{Error, Result};
 
-/// How long a change waits for filter servers that say that they are compiling.
+/// How long a change waits while filter servers are compiling its module.
 const COMPILE_TIMEOUT: Duration = Duration::from_secs(600);
 const COMPILE_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -30,7 +30,7 @@ pub struct BrokerFilters {
     pub broker_name: String,
     /// The broker's address.
     pub addr: String,
-    /// Versions and attachments.
+    /// The master's filter versions, and the groups and topics to which they are attached.
     pub filters: DeployedFilters,
 }
 
@@ -41,7 +41,7 @@ impl BrokerFilters {
         versions.find(|entry| entry.name == name && entry.version == version)
     }
 
-    /// The attachment of this group for this topic.
+    /// The filter that is attached for this group and topic.
     pub fn attached(&self, group: &str, topic: &str) -> Option<&AttachedFilter> {
         let mut attached = self.filters.attached.iter();
         attached.find(|entry| entry.attachment.group == group && entry.attachment.topic == topic)
@@ -79,8 +79,8 @@ impl ClusterFilters {
         })
     }
 
-    /// As [`find`](Self::find), but fails if brokers have different modules under that version. This happens when each
-    /// module was deployed while the other's broker was down.
+    /// As [`find`](Self::find), but fails if brokers have different modules under that version. This happens if two
+    /// modules were deployed, each while a different broker was down.
     fn find_unambiguous(
         &self,
         name: &str,
@@ -202,8 +202,8 @@ impl Admin {
         Ok(ClusterFilters { brokers, missed })
     }
 
-    /// An attachment at one broker, with its last failures and log lines. These may quote messages, so the account must
-    /// be allowed to consume the topic as the group.
+    /// The filter attached for a group and topic at one broker, with its last failures and log lines. Those may quote
+    /// messages, so the account must be allowed to consume the topic as the group.
     pub async fn attached_filter(
         &self,
         addr: &str,
@@ -227,7 +227,7 @@ impl Admin {
     }
 
     /// Lists the deployed filters for a caller that needs `name`. Brokers omit other accounts' filters from the list,
-    /// so if the filter is missing, this requests it directly and returns the access error, if any.
+    /// so if the filter is missing, this function requests the filter by name, and returns any access error.
     async fn list_filters_checking_access(
         &self,
         name: &str,
@@ -257,7 +257,8 @@ impl Admin {
     }
 
     /// Stores a module as the next version of a filter. If a broker has a filter server, this waits up to ten minutes
-    /// for it to compile the module. A broker whose filter storage is full deletes old versions that are not in use.
+    /// for that server to compile the module. A broker whose filter storage is full deletes old versions that are not
+    /// in use.
     pub async fn deploy_filter(
         &self,
         name: &str,
@@ -310,7 +311,8 @@ impl Admin {
         let attach = Command::request(request::ATTACH_FILTER).with_body(attachment.to_wire());
         let calls = cluster_filters.brokers.iter().map(|broker| async {
             let mut outcome = self.call_long(&broker.addr, attach.clone()).await;
-            // Only a broker before 0.1.5 treats the attachment as a module, and reports it as not found.
+            // Only a broker before 0.1.5 gives this answer: it mistakes the expression for a module, which it cannot
+            // find.
             if let Err(Error::Refused {
                 code: response::QUERY_NOT_FOUND,
                 remark,
@@ -384,7 +386,7 @@ impl Admin {
             .await
     }
 
-    /// Sends each broker its requests in order, and all brokers at the same time.
+    /// Sends each broker its requests one after another. Different brokers are called concurrently.
     async fn send_to_all_masters(
         &self,
         cluster_filters: &ClusterFilters,

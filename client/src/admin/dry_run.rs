@@ -30,8 +30,8 @@ pub(super) struct DryRunLog {
 }
 
 impl Admin {
-    /// Makes this a dry run: requests that change something are recorded instead of sent, see
-    /// [`planned`](Self::planned), and reported as successful. Other requests are sent.
+    /// Makes this a dry run: requests that change something are recorded instead of sent, and reported as successful.
+    /// [`planned`](Self::planned) lists them. Other requests are sent.
     pub fn dry_run(mut self) -> Self {
         self.dry_run_log = Some(Arc::default());
         self
@@ -45,7 +45,8 @@ impl Admin {
             .unwrap_or_default()
     }
 
-    /// Returns a fake success answer for a request that it records. `None` means that the request must be sent.
+    /// In a dry run, records a request that would change something, and returns a fake successful answer. `None` means
+    /// that the request must be sent.
     pub(super) fn record_if_dry_run(&self, addr: &str, request: &Command) -> Option<Command> {
         let log = self.dry_run_log.as_ref()?;
         if !Trait::Changes.applies_to(request.code) {

@@ -20,14 +20,14 @@ pub struct ElectedMaster {
     pub log_end: i64,
     /// The previous master. `None` if the elected broker knew none, or was already master.
     pub old_master: Option<String>,
-    /// Whether the previous master has handed over and is now a slave. Otherwise it is notified when it is reachable
-    /// again.
+    /// Whether the previous master has handed over and is now a slave. If not, it learns of the change when it is
+    /// reachable again.
     pub handed_over: bool,
 }
 
 impl Admin {
-    /// Promotes the slave at `addr` to master. With `force`, does so even if the current master is alive and does not
-    /// hand over, or another slave has more messages.
+    /// Promotes the slave at `addr` to master. With `force`, the slave is promoted even if a live master does not hand
+    /// over, or if another slave has more messages.
     pub async fn elect_master(&self, addr: &str, force: bool) -> Result<ElectedMaster> {
         let request = Command::request_with(request::ELECT_MASTER, &ElectMasterRequest { force });
         let answer = self.call_long(addr, request).await?;

@@ -45,8 +45,8 @@ impl Admin {
     /// Uploads the WebAssembly `module`, under the name `class_name`, to all filter servers of a topic. Returns each
     /// server's address and result.
     ///
-    /// A server regards the filter as in use only while this client stays connected. Consumers do not need this call,
-    /// since they upload their filter themselves.
+    /// A filter server regards the filter as in use only while this client stays connected. Consumers do not need this
+    /// call, since they upload their filter themselves.
     pub async fn push_filter(
         &self,
         topic: &str,

@@ -69,8 +69,8 @@ impl Admin {
         self.get_kv(ORDER_NAMESPACE, topic).await
     }
 
-    /// Sets a topic's order configuration. With `replace_all`, `value` replaces it; otherwise only the brokers named in
-    /// `value` are changed.
+    /// Sets a topic's order configuration. With `replace_all`, `value` replaces the whole configuration; otherwise only
+    /// the brokers named in `value` are changed.
     pub async fn set_order_config(
         &self,
         topic: &str,

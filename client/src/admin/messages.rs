@@ -27,7 +27,7 @@ use crate::time_limits::FOREVER;
 
 /// How many messages with the same unique id are requested from one broker.
 const UNIQUE_KEY_LIMIT: i32 = 32;
-/// The delay level with which a message is delivered again soonest.
+/// The delay level with the shortest delay.
 const MIN_DELAY_LEVEL: i32 = 1;
 
 /// The conditions for a search.
@@ -80,7 +80,7 @@ pub enum PullStatus {
     NothingNew,
     /// No message in the scanned range matches the filter.
     NothingMatches,
-    /// The offset was outside of the queue. Continue at the returned one.
+    /// The offset was outside of the queue. Continue at `next_offset`.
     OffsetMoved,
 }
 
@@ -137,14 +137,13 @@ impl Admin {
         self.query(lookup, false).await
     }
 
-    /// The message with this unique id of its producer (12). If there are several copies, the one that was stored
-    /// first.
+    /// The message with this unique id (12). Of several copies, it returns the one that was stored first.
     pub async fn message_by_unique_id(&self, topic: &str, id: &str) -> Result<Option<Delivery>> {
         let copies = self.copies_by_unique_id(topic, id).await?;
         Ok(copies.into_iter().next())
     }
 
-    /// All copies of the message with a producer's unique id.
+    /// All copies of the message with this unique id.
     pub async fn copies_by_unique_id(&self, topic: &str, id: &str) -> Result<Vec<Delivery>> {
         let lookup = MessageLookup {
             topic,
@@ -333,7 +332,8 @@ impl Admin {
         })
     }
 
-    /// Has a running consumer consume a message (309). The broker that stores the message forwards it.
+    /// Makes a running consumer consume a message (309). The broker that stores the message forwards it to the
+    /// consumer.
     pub async fn consume_directly(
         &self,
         group: &str,
@@ -397,7 +397,7 @@ impl Admin {
             .await
     }
 
-    /// Asks the broker to resume the transaction checks of a half message that had reached the check limit (323). `id`
+    /// Resumes the checks of a half message (323). The broker had given up, after asking the producer too often. `id`
     /// identifies the message's copy in `TRANS_CHECK_MAX_TIME_TOPIC`.
     pub async fn resume_half_check(&self, id: &str) -> Result<()> {
         let message = self.message(name::TRANS_CHECK_MAX_TIME_TOPIC, id).await?;

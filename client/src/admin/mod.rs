@@ -2,7 +2,7 @@
 //!
 //! Methods with a parameter `addr` send the request to that broker or name server; the others choose the server
 //! themselves. Names of topics and groups are used unchanged, without the client's namespace. Only
-//! [`Admin::waiting_messages`] adds it. A number in parentheses, such as (106), is the request's code.
+//! [`Admin::waiting_messages`] adds the namespace. A number in parentheses, such as (106), is the request's code.
 
 mod access;
 pub(crate) mod catalog;
@@ -74,24 +74,24 @@ use crate::time_limits::FOREVER;
 /// | store a WebAssembly filter | [`deploy_filter`](Self::deploy_filter) |
 /// | filter a group's messages | [`attach_filter`](Self::attach_filter) |
 ///
-/// A parameter `cluster` is `DefaultCluster`, unless the brokers have another `brokerClusterName`. The other methods
-/// serve tools such as `mqadmin`. Most of them send one request to the server at `addr`, and name its code in
-/// parentheses.
+/// A parameter `cluster` is `DefaultCluster`, unless the brokers have another `brokerClusterName`. The methods outside
+/// this table serve tools such as `mqadmin`. Most of them send one request to the server at `addr`, and name its code
+/// in parentheses.
 ///
 /// Cheap to clone. Clones of a [dry run](Self::dry_run) share the recorded requests.
 #[derive(Clone)]
 pub struct Admin {
     core: Arc<Core>,
     timeout: Duration,
-    /// For requests that any name server can answer.
+    /// The timeout of requests that any name server can answer.
     lookup_timeout: Duration,
     /// `Some` in a dry run.
     dry_run_log: Option<Arc<dry_run::DryRunLog>>,
 }
 
 impl Admin {
-    /// The masters that have applied an admin change from this client while none of their slaves was in sync, so that
-    /// the change was not replicated.
+    /// The masters that have applied a change from this client without replicating it, because none of their slaves was
+    /// in sync.
     #[doc(hidden)]
     pub fn masters_without_slave(&self) -> Vec<String> {
         self.core
@@ -111,7 +111,7 @@ impl Admin {
     }
 
     /// Time limit of a request: 5 s by default. Some requests that a broker forwards to clients get three times as
-    /// much. Unless this is set, lookups at name servers have the client's `request_timeout`.
+    /// long. Until this method is called, lookups at name servers use the client's `request_timeout`.
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout.min(FOREVER);
@@ -119,8 +119,8 @@ impl Admin {
         self
     }
 
-    /// The addresses of the name servers. If the client connects through a gateway, these are the name servers behind
-    /// it, once it has answered.
+    /// The addresses of the name servers. If the client connects through a gateway, and the gateway has answered, these
+    /// are the name servers behind the gateway.
     pub fn name_servers(&self) -> Vec<String> {
         let servers = &self.core.name_servers;
         servers
@@ -217,7 +217,7 @@ impl Admin {
             .await
     }
 
-    /// One address of each broker of a topic: (broker name, address).
+    /// One address for each broker set of a topic, as (broker name, address).
     pub async fn brokers_of(&self, topic: &str) -> Result<Vec<(String, String)>> {
         let route = self.topic_route(topic).await?;
         Ok(route
@@ -226,7 +226,8 @@ impl Admin {
             .collect())
     }
 
-    /// As [`brokers_of`](Self::brokers_of), for the brokers from which a group consumes: those of its retry topic.
+    /// As [`brokers_of`](Self::brokers_of), for the brokers from which a group consumes. These are the brokers of its
+    /// retry topic.
     pub async fn brokers_of_group(&self, group: &str) -> Result<Vec<(String, String)>> {
         match self
             .brokers_of(&minimq_protocol::name::retry_topic(group))

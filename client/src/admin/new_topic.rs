@@ -28,8 +28,8 @@ impl Admin {
         let (info, clusters_with_catalog) = self.cluster_info_with_catalogs().await?;
         let sets = sets_of_only_cluster(&info)?;
         let masters = masters(info.broker_addr_table.values());
-        // Fail if a set has no master, unless a catalog and another master can make the change for it. Without a
-        // catalog, that set may already have the topic, and if not, it would never get it.
+        // Fail if a set has no master. That set may already have the topic, and otherwise would never get it. With a
+        // catalog, however, another master can make the change for all sets.
         if let Some(unavailable) = sets
             .iter()
             .find(|set| masters.iter().all(|(name, _)| name != *set))
@@ -44,7 +44,7 @@ impl Admin {
             write_queue_nums: QUEUES_PER_SET,
             ..TopicConfig::new(topic)
         };
-        // If the topic already exists, it is unknown which sets have it, so await only one in the route.
+        // If the topic already exists, it is unknown which sets have it, so wait only until the route has one set.
         let expected_sets = if self.any_has_topic(&masters, topic).await? {
             1
         } else if clusters_with_catalog.is_empty() {
@@ -76,7 +76,7 @@ impl Admin {
         Ok(false)
     }
 
-    /// Places the topic on all active sets. Returns how many of `masters` get it.
+    /// Creates the topic on all sets that the catalog lists as active. Returns how many of `masters` get the topic.
     async fn create_in_catalog(
         &self,
         masters: &[(String, String)],
@@ -106,7 +106,8 @@ impl Admin {
         Ok(route.map_or(0, |route| route.each_broker().count()))
     }
 
-    /// With an incomplete route, a keyed send would choose another queue than later sends with that key.
+    /// Waits until the route has `sets` sets. With an incomplete route, a keyed send would choose a different queue
+    /// than later sends with the same key.
     async fn wait_for_route(&self, topic: &str, sets: usize) -> Result<()> {
         let deadline = Instant::now() + self.timeout;
         while self.count_sets_in_route(topic).await? < sets {

@@ -29,7 +29,7 @@ pub struct QueueReset {
     pub broker_offset: i64,
     /// The group's offset before the reset, or −1 if it had none.
     pub consumer_offset: i64,
-    /// Offset that belongs to the time given.
+    /// The offset of the first message at or after the requested time.
     pub timestamp_offset: i64,
     /// The group's offset after the reset.
     pub new_offset: i64,
@@ -101,8 +101,8 @@ impl Admin {
             .map(drop)
     }
 
-    /// Makes the running members of a group continue at a time in ms, or at the end of the queues for −1 (222).
-    /// Offsets are only moved forwards if `forward` is set. Returns the new offsets by queue.
+    /// Makes the running members of a group continue at `timestamp`, in ms (222). −1 means the end of the queues.
+    /// Without `forward`, offsets only move backwards. Returns the new offsets by queue.
     pub async fn reset_offsets(
         &self,
         topic: &str,
@@ -132,8 +132,8 @@ impl Admin {
             .await
     }
 
-    /// As [`reset_offsets_at`](Self::reset_offsets_at), for members that use the C++ client, which reads another form
-    /// of the offsets.
+    /// As [`reset_offsets_at`](Self::reset_offsets_at), for members that use the C++ client, which expects the offsets
+    /// in another format.
     #[doc(hidden)]
     pub async fn reset_cpp_offsets_at(
         &self,
@@ -186,7 +186,8 @@ impl Admin {
         timestamp: i64,
         forward: bool,
     ) -> Result<Vec<QueueReset>> {
-        // Read all offsets first. Once a new group has one, the broker starts its other queues at their beginning.
+        // Read all offsets first. Once a new group has an offset in one queue, the broker starts the group at the
+        // beginning of its other queues.
         let mut resets = Vec::new();
         for queue in queues {
             resets.push(self.plan_reset(queue, group, timestamp, forward).await?);
@@ -202,7 +203,8 @@ impl Admin {
 
     async fn seek(&self, group: &str, reset: &QueueReset) -> Result<()> {
         let addr = self.core.master_or_slave(&reset.queue).await?;
-        // A consumer may be running although it is no member yet, for example after the broker has restarted.
+        // Mark the commit as a seek, because a consumer may be running that the broker does not list yet, for example
+        // after the broker's restart.
         let request = commit_offset_request(group, &reset.queue, reset.new_offset);
         let request = request.with_ext(SEEK_FIELD, "true");
         self.call(&addr, request).await.map(drop)
@@ -291,8 +293,8 @@ impl Admin {
         self.call_long(addr, request).await.map(drop)
     }
 
-    /// The lowest offset of all groups except `without` in each queue of a topic at a broker, by queue id (308). The
-    /// value is `i64::MAX` where that offset is ahead of the offset of `group`.
+    /// For each queue id of a topic at a broker, the lowest offset that any group has, ignoring the groups in `without`
+    /// (308). If that offset is ahead of the offset of `group`, the value is `i64::MAX` instead.
     pub async fn correction_offsets(
         &self,
         addr: &str,
@@ -320,7 +322,7 @@ impl Admin {
             .await
     }
 
-    /// Offsets of the delay levels at a broker (45).
+    /// How far a broker has delivered the messages of each delay level (45).
     pub async fn delay_offsets(&self, addr: &str) -> Result<DelayOffsetWrapper> {
         let request = Command::request(request::GET_ALL_DELAY_OFFSET);
         self.fetch(addr, request, DelayOffsetWrapper::from_json)

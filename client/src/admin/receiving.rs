@@ -32,12 +32,12 @@ impl Admin {
         Ok(found.map(|found| found.queues).unwrap_or_default())
     }
 
-    /// Sets how a group's Java consumers consume a topic. It affects only those that let the broker assign their queues
-    /// (`setClientRebalance(false)`). `share` selects the mode:
+    /// Sets how a group's Java consumers consume a topic. It affects only consumers that let the broker assign their
+    /// queues (`setClientRebalance(false)`). `share` selects the mode:
     ///
     /// - `None`: pull mode.
-    /// - `Some(0)`: receive mode, each member from all queues.
-    /// - `Some(n)`: receive mode, each member from its own queues and those of `n` other members.
+    /// - `Some(0)`: receive mode, in which each member reads all queues.
+    /// - `Some(n)`: receive mode, in which each member reads its own queues and those of `n` other members.
     pub async fn set_consume_mode(
         &self,
         addr: &str,

@@ -15,8 +15,8 @@ use crate::core::header_of;
 use crate::error::{Error, Result};
 
 impl Admin {
-    /// The dead letters of a group at a broker that were neither sent again nor discarded: ascending offsets in queue 0
-    /// of its dead-letter topic (31005).
+    /// Lists a group's *open* dead letters at a broker (31005): those that were neither sent again nor discarded.
+    /// Returns ascending offsets in queue 0 of the dead-letter topic.
     pub async fn open_dead_letters(&self, addr: &str, group: &str) -> Result<Vec<Range<i64>>> {
         let request =
             Command::request_with(request::GET_DEAD_LETTERS, &GetDeadLettersRequest { group });
@@ -64,7 +64,7 @@ impl Admin {
     }
 
     /// Moves a group's offset in one queue, whether or not its consumers are running (31007). Refused if the broker
-    /// knows that the offset is not `from`.
+    /// knows that the current offset is not `from`.
     pub async fn move_queue_offset(
         &self,
         group: &str,

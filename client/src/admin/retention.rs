@@ -1,4 +1,5 @@
-//! Admin requests that purge topics and manage a broker's archive. Only mini-MQ brokers support them.
+//! Admin requests that purge topics and manage a broker's *archive*: its long-term message storage in an object store
+//! or folder. Only mini-MQ brokers support these requests.
 
 use std::time::Duration;
 
@@ -37,7 +38,7 @@ impl Admin {
     }
 
     /// The state of a broker's archive, with details for `topic`, or for all topics that have their own retention time
-    /// (31071). The archive is long-term message storage in an object store or folder.
+    /// (31071).
     pub async fn archive_status(&self, addr: &str, topic: Option<&str>) -> Result<ArchiveStatus> {
         let mut fields = GetArchiveStatusRequest::default();
         fields.topic = topic;
@@ -46,7 +47,7 @@ impl Admin {
     }
 
     /// Makes a broker read and check every segment (stored object) of its archive, or of one topic (31072). The broker
-    /// answers in pages, which are summed up.
+    /// answers in pages, and this method adds up their results.
     pub async fn verify_archive(&self, addr: &str, topic: Option<&str>) -> Result<ArchiveCheck> {
         let mut total = ArchiveCheck::default();
         loop {
@@ -68,8 +69,8 @@ impl Admin {
         }
     }
 
-    /// Makes a master the owner of its archive, as is needed after a restore (31073). The former owner can then only
-    /// read it.
+    /// Makes a master the owner of its archive, as is needed after a restore (31073). Only the owner may write to an
+    /// archive.
     pub async fn adopt_archive(&self, addr: &str) -> Result<ArchiveAdoption> {
         let request = Command::request(request::ADOPT_ARCHIVE);
         if self.record_if_dry_run(addr, &request).is_some() {
@@ -98,8 +99,8 @@ impl Admin {
             .await
     }
 
-    /// Restores the expired messages of a topic that are still in a master's archive and within the topic's retention
-    /// time (31075). If `hours` is given, the retention time is raised to it first.
+    /// Restores a topic's expired messages from a master's archive, if they are within the topic's retention time
+    /// (31075). If `hours` is given, the retention time is first raised to that value.
     pub async fn recover_expired(
         &self,
         addr: &str,

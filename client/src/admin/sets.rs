@@ -20,8 +20,8 @@ use crate::error::Result;
 
 #[doc(hidden)]
 impl Admin {
-    /// Returns the [`cluster_info`](Self::cluster_info), extended by the names of sets that have recently left, and as
-    /// the second value the names of the clusters that have a catalog.
+    /// Returns the [`cluster_info`](Self::cluster_info), and the names of the clusters that have a catalog. The info
+    /// also names the sets that have recently left.
     pub async fn cluster_info_with_catalogs(&self) -> Result<(ClusterInfo, Vec<String>)> {
         let request =
             Command::request(request::GET_BROKER_CLUSTER_INFO).with_ext(WITH_ABSENT_SETS, "true");

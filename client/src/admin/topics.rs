@@ -95,7 +95,7 @@ impl Admin {
             Some(&*changes).filter(|changes| !changes.is_empty()),
         )
         .await?;
-        // There is nothing to verify without attributes, or in a dry run. The first key serves for the error text.
+        // There is nothing to verify without attributes, or in a dry run. An error will name the first key.
         let Some((key, _)) = attributes
             .clone()
             .next()
@@ -241,7 +241,7 @@ impl Admin {
         self.topic_list(request::GET_HAS_UNIT_SUB_TOPIC_LIST).await
     }
 
-    /// Topics with a unit subscription that are not unit topics (313).
+    /// Topics that a consumer in unit mode subscribes to, but that are not flagged for unit mode (313).
     pub async fn unit_subscribed_plain_topics(&self) -> Result<Vec<String>> {
         self.topic_list(request::GET_HAS_UNIT_SUB_UNUNIT_TOPIC_LIST)
             .await
@@ -332,7 +332,7 @@ impl Admin {
         masters_in(&self.cluster_info().await?, cluster)
     }
 
-    /// Fails if the cluster has no master, because the change would have no effect.
+    /// Fails if the cluster has no master, because the caller's change would then have no effect.
     pub(super) async fn masters_to_change(&self, cluster: &str) -> Result<Vec<(String, String)>> {
         let info = self.cluster_info().await?;
         if info.cluster_addr_table.is_empty() {

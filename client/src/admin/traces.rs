@@ -83,9 +83,9 @@ pub struct ConsumeTrace {
 /// The trace of one message.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct MessageTrace {
-    /// Its sends. There are several if the send was repeated.
+    /// The message's sends. There are several if the send was repeated.
     pub sends: Vec<SendTrace>,
-    /// Its consumptions, by time.
+    /// The message's deliveries to handlers, sorted by time.
     pub consumptions: Vec<ConsumeTrace>,
 }
 

@@ -2,7 +2,7 @@
 //! whose *entries* each allow or deny actions on one resource.
 //!
 //! A change made at any member of a mini-MQ broker set reaches the whole set. With RocketMQ, and mini-MQ up to 0.1.3,
-//! it must be made at every master and slave.
+//! the change must be made at every master and slave.
 
 use minimq_protocol::Command;
 use minimq_protocol::body::{AccessVerdict, AclInfo, UserInfo};
@@ -87,7 +87,8 @@ impl Admin {
             .unwrap_or_default())
     }
 
-    /// Adds entries to a user's policies (3007). Each replaces the entry for the same resource in the same policy.
+    /// Adds entries to a user's policies (3007). A new entry replaces the one that its policy has for the same
+    /// resource.
     pub async fn update_acl(&self, addr: &str, acl: &AclInfo) -> Result<()> {
         let request =
             Command::request_with(request::AUTH_UPDATE_ACL, &subject_header(&acl.subject));
@@ -144,9 +145,9 @@ impl Admin {
             .unwrap_or_default())
     }
 
-    /// Whether a user, or an account of `plain_acl.yml`, may take an action such as `Pub` on a resource such as
-    /// `Topic:Orders`, and by which rule (31050). Rules that are limited to client addresses apply only if `source_ip`
-    /// is given.
+    /// Checks whether `user` may take an action such as `Pub` on a resource such as `Topic:Orders`, and returns the
+    /// deciding rule (31050). `user` may also be an account of `plain_acl.yml`. Rules that are limited to client
+    /// addresses apply only if `source_ip` is given.
     pub async fn check_access(
         &self,
         addr: &str,

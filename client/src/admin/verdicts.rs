@@ -17,7 +17,7 @@ use crate::error::Result;
 pub(super) struct FilterVerdict {
     /// `None` if the result is not certain.
     pub(super) is_delivered: Option<bool>,
-    /// Whether the filter fails on the message, and its policy then blocks the queue.
+    /// Whether the filter fails on the message, and its error policy then blocks the queue.
     pub(super) blocks_queue: bool,
     pub(super) explanation: String,
 }
@@ -106,7 +106,7 @@ impl Admin {
             ),
         };
         let explanation = format!("the group's filter {} {action}", attachment.filter());
-        // The filter was attached after the message was stored, so the group may have consumed the message without it.
+        // The filter was attached after the message was stored, so the group may have consumed the message unfiltered.
         if attachment.attached_timestamp > message.stored_ms() {
             let verdict = FilterVerdict::uncertain(format!(
                 "{explanation}. It was attached after the message was stored, so the group may have passed the message \

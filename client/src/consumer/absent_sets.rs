@@ -1,5 +1,5 @@
 //! Reports a problem for each broker set that has disappeared from a topic's route. The set's queues disappear with it,
-//! so no request fails, and nothing else would show that its messages are unreachable.
+//! so no request fails, and nothing else would show that the set's messages are unreachable.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,8 +22,8 @@ enum Presence {
 pub(super) struct TopicBrokerSets(Mutex<BTreeMap<String, Presence>>);
 
 impl TopicBrokerSets {
-    /// Call this before the consumer releases the queues of the missing sets, so that it does not briefly appear
-    /// healthy.
+    /// Call this before the consumer releases the queues of the missing sets, so that the consumer does not briefly
+    /// appear healthy.
     pub(super) fn record_route(&self, topic: &str, route: &Route, health: &Arc<Health>) {
         let sets_in_route =
             Vec::from_iter(route.data.broker_datas.iter().map(|set| &set.broker_name));
@@ -53,8 +53,8 @@ impl TopicBrokerSets {
             .any(|presence| matches!(presence, Presence::Absent(_)))
     }
 
-    /// Keeps reporting the absent sets that the name servers also consider down, and forgets the others: those have
-    /// only stopped hosting the topic, or have left the cluster permanently.
+    /// Keeps reporting an absent set if the name servers also consider it down. Forgets the other absent sets, which
+    /// have only stopped hosting the topic, or have left the cluster permanently.
     pub(super) fn reconcile_with(&self, cluster: &ClusterInfo) {
         // A set is down if a cluster still lists its name, but none of its brokers has a registered address.
         let is_down = |set: &String| {

@@ -1,4 +1,4 @@
-//! The memory budget of a consumer. Fetching waits while it is used up.
+//! The memory budget of a consumer. Fetching waits while the budget is used up.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
@@ -69,8 +69,8 @@ impl MemoryCharge {
         self.bytes
     }
 
-    /// Tasks wait only while usage is at or above the limit, so shrinking wakes them only if the previous usage was
-    /// that high.
+    /// Tasks wait only while usage is at or above the limit, so they need waking only if usage was that high before
+    /// this charge shrank.
     pub(super) fn resize(&mut self, bytes: usize) {
         let before = std::mem::replace(&mut self.bytes, bytes);
         if bytes >= before {

@@ -1,7 +1,7 @@
 //! Converts the return value of a handler into an outcome for each message.
 //!
-//! The text of a returned error is attached to each message, as the reason for its retry or dead-lettering. If the
-//! error came from `Delivery::json`, no retry can help, so that message is rejected.
+//! The text of a returned error is attached to each message, as the reason for its retry or dead-lettering. A *decode
+//! error* comes from `Delivery::json`. No retry can cure it, so its message is rejected.
 
 use std::sync::Arc;
 
@@ -10,10 +10,10 @@ use crate::Delivery;
 
 /// Also returns the indexes of the messages whose decode error made the handler fail.
 fn convert_and_record_error<O>(messages: &[Delivery], output: impl Into<O>) -> (O, Vec<usize>) {
-    // The handler may have handled the decode error, or returned it wrapped in any other type, so downcasting cannot
-    // find it. Instead, the message and the error share one `Arc` with the reason. If a second reference still exists,
-    // the error is alive and is assumed to be inside `output`. This must be checked before `output.into()` drops the
-    // error.
+    // Find out whether the handler has returned a decode error. Downcasting cannot tell, because the handler may have
+    // wrapped the error in any other type. Instead, the message and the error share one `Arc` that holds the reason. If
+    // a second reference to it still exists, the error is alive, and is assumed to be inside `output`. This must be
+    // checked before `output.into()` drops the error.
     let decode_error_of = |(index, message): (usize, &Delivery)| {
         let reason = message.failure().take_decode_error()?;
         Some((index, Arc::strong_count(&reason) > 1, reason))
@@ -31,7 +31,7 @@ fn convert_and_record_error<O>(messages: &[Delivery], output: impl Into<O>) -> (
         return (outcome, Vec::new());
     };
     messages.iter().for_each(|message| message.explain(&text));
-    // A decode error caused the failure if the handler's error contains its text or has wrapped it.
+    // A decode error caused the failure if the handler's error quotes it or wraps it.
     let mut undecodable = Vec::new();
     for (index, is_returned, reason) in decode_errors {
         if text.contains(&*reason) {

@@ -19,7 +19,7 @@ use crate::rebalance::Allocation;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Clears the problem of each absent set that the name servers do not consider down. Never returns.
+/// Stops reporting a set that has left a route, if the name servers do not consider that set down. Never returns.
 pub(super) async fn watch_absent_sets(membership: Arc<Membership>) {
     let core = &membership.core;
     let admin = Admin::new(core.clone());
@@ -45,7 +45,7 @@ pub(super) async fn watch_subscriptions(membership: Arc<Membership>) {
     loop {
         sleep(CHECK_INTERVAL).await;
         // The indicators that are not moved back into `problems` are dropped at the end of this round, which clears
-        // them.
+        // their problems.
         let mut previous_problems = std::mem::take(&mut problems);
         for topic in membership
             .topics()

@@ -1,4 +1,4 @@
-//! Calls a push consumer's handler between its hooks, enforces the timeout and catches panics.
+//! Calls a push consumer's handler, with the hooks before and after it. Enforces the timeout, and catches panics.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -57,7 +57,7 @@ impl Handler {
             .expect("the semaphore is never closed")
     }
 
-    /// A timeout or panic becomes a retry of all messages.
+    /// If the handler times out or panics, all its messages are retried.
     pub(super) async fn call(
         &self,
         queue: &MessageQueue,

@@ -1,4 +1,4 @@
-//! Combines the reports of a consumer's indicators into its state, its event stream and its log warnings.
+//! Combines the reports of a consumer's indicators into the consumer's state, event stream and log warnings.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::error::{Error, Result};
 
 /// A message that the application has not finished within this time is reported as stalled.
 pub(super) const STALLED_AFTER: Duration = Duration::from_secs(60);
-/// A message that has failed this many times is reported as stalled if it blocks later messages.
+/// A message is also reported as stalled if it has failed this many times, and blocks later messages.
 pub(super) const STALLED_AFTER_FAILURES: i32 = 3;
 const MAX_UNREAD_EVENTS: usize = 256;
 
@@ -51,9 +51,10 @@ struct FailingPart {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ProblemScope {
+    /// Only this consumer is affected.
     Member,
-    /// A group problem makes a consumer `Degraded`, never `Failing`. Otherwise no new consumer would become ready, and
-    /// a rolling deployment could not replace the old ones.
+    /// The whole group misses messages. Such a problem makes a consumer `Degraded`, never `Failing`. Otherwise no new
+    /// consumer would become ready, and a rolling deployment could not replace the old ones.
     Group,
 }
 
@@ -76,7 +77,8 @@ impl HealthState {
         match self.state {
             Stopping | Stopped => self.state,
             Starting if !self.untried.is_empty() => Starting,
-            // An untried part is no evidence of recovery, so stay `Failing` until it is tried or some part delivers.
+            // An untried part is no evidence of recovery, so stay `Failing` until all parts are tried, or one of them
+            // delivers messages.
             Failing if !self.untried.is_empty() && self.delivering.is_empty() => Failing,
             _ if self.failing.is_empty() => Ready,
             _ if self.delivering.is_empty() && self.has_member_problem() => Failing,
@@ -220,7 +222,8 @@ impl Health {
             .await;
     }
 
-    /// Waits until all parts are tried and the consumer is not failing. Fails on a stop or a non-retryable problem.
+    /// Waits until all parts are tried and the consumer is not failing. Fails if the consumer stops, or has a problem
+    /// that is not retryable.
     pub(super) async fn ready(&self) -> Result<()> {
         self.wait_for(|inner| {
             if matches!(
@@ -263,7 +266,7 @@ impl Health {
     }
 }
 
-/// Dropping an indicator removes the part, and resolves its problem.
+/// Reports the health of one part. Dropping it removes the part, and resolves the part's problem.
 pub(super) struct HealthIndicator {
     health: Arc<Health>,
     id: IndicatorId,

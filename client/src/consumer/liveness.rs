@@ -5,12 +5,13 @@
 //! Two kinds of loops work together:
 //!
 //! * Each server has one *probe task* (`keep_probing`), which publishes whether the server is unresponsive.
-//! * Each waiting long poll has a *watcher* (`watch`), which follows those results. It gives the poll up if another
-//!   server can take over, and otherwise reports the error to the poll's indicator.
+//! * Each waiting long poll has a *watcher* (`watch`), which follows those results. If the server is unresponsive, the
+//!   watcher abandons the poll in favour of another server. If there is none, it reports the error to the poll's
+//!   indicator.
 //!
 //! The watcher also reports good health. On an idle topic, the server answers a poll only when its hold time is over,
-//! and until then the indicator would keep showing an old problem. So the watcher sends a probe of its own. If that is
-//! answered and the poll has not been refused, the server must be holding the poll.
+//! and until then the indicator would keep showing an old problem. So the watcher sends a probe of its own. If the
+//! server answers the probe and has not refused the poll, it must be holding the poll.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -42,7 +43,8 @@ pub(super) const LONG_POLL_MARGIN: Duration = Duration::from_secs(10);
 pub(super) struct LongPoll<'a> {
     pub(super) addr: &'a str,
     pub(super) topic: &'a str,
-    /// With zero, a successful probe is not taken as proof that the server has accepted the request.
+    /// The poll's hold time. If it is zero, a successful probe does not count as proof that the server has accepted the
+    /// poll.
     pub(super) hold: Duration,
     pub(super) indicator: &'a HealthIndicator,
 }
@@ -70,8 +72,8 @@ impl LivenessMonitor {
             .is_some_and(|probe_error| probe_error.borrow().is_some())
     }
 
-    /// Returns `None` if it gives the poll up, because the server is unresponsive and `has_alternative` says that
-    /// another could serve it.
+    /// Sends a long poll. Abandons it and returns `None` if the server is unresponsive and `has_alternative` says that
+    /// another server could take over.
     pub(super) async fn call(
         self: &Arc<Self>,
         poll: LongPoll<'_>,
@@ -96,8 +98,8 @@ impl LivenessMonitor {
 
     async fn watch(self: &Arc<Self>, poll: LongPoll<'_>, has_alternative: impl Fn() -> bool) {
         let mut probe_error = self.subscribe(poll);
-        // A poll without a hold time is answered at once, so that answer should decide its health, not a probe: it may
-        // be a refusal that arrives after the probe's answer.
+        // A poll without a hold time is answered at once, so its own answer decides its health. A probe must not
+        // decide, because the poll's refusal may arrive after the probe's answer.
         let mut probe_may_mark_healthy = !poll.hold.is_zero();
         loop {
             let error = probe_error.borrow_and_update().clone();
@@ -105,7 +107,7 @@ impl LivenessMonitor {
                 Some(_) if has_alternative() => return,
                 Some(error) => {
                     // If the indicator was healthy until the server hung, the hang is its only problem. A successful
-                    // probe may then clear it, even for a poll without a hold time.
+                    // probe may then clear that problem, even for a poll without a hold time.
                     probe_may_mark_healthy |= poll.indicator.is_healthy();
                     poll.indicator.report_failure(&error);
                     self.core.refresh_route_after_error(poll.topic).await;
@@ -143,7 +145,8 @@ impl LivenessMonitor {
         probe_error.subscribe()
     }
 
-    /// Ends when no long poll waits there, unless the server is unresponsive and still in the route.
+    /// Ends when no long poll waits at `addr`. If the server is unresponsive and still in the route, probing goes on
+    /// even then.
     async fn keep_probing(self: Arc<Self>, addr: String, topic: String) {
         let received_bytes = || {
             self.core

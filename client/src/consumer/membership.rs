@@ -27,7 +27,7 @@ use crate::route::Route;
 
 pub(super) struct Membership {
     pub(super) core: Arc<Core>,
-    /// Like all names inside the consumer, this one includes the client's namespace.
+    /// Includes the client's namespace, as all names inside the consumer do.
     pub(super) group: String,
     pub(super) settings: Settings,
     topics: RwLock<BTreeMap<String, SubscribedTopic>>,
@@ -46,6 +46,7 @@ pub(super) struct Membership {
 #[derive(Clone)]
 pub(super) struct SubscribedTopic {
     pub(super) subscription: Arc<Subscription>,
+    /// Reports whether the topic's queues could be found and shared out.
     pub(super) indicator: Arc<HealthIndicator>,
     pub(super) broker_sets: Arc<TopicBrokerSets>,
 }
@@ -59,7 +60,8 @@ impl SubscribedTopic {
         self.name().starts_with(name::RETRY_PREFIX)
     }
 
-    /// Skips the retry topic: every broker that knows the group has that topic, even without messages.
+    /// Notes which broker sets are in the route, and reports those that have left it. Skips the retry topic: every
+    /// broker that knows the group has that topic, even without messages.
     pub(super) fn record_route(&self, route: &Route, health: &Arc<Health>) {
         if !self.is_retry_topic() {
             self.broker_sets.record_route(self.name(), route, health);
@@ -124,7 +126,7 @@ impl Membership {
         self.topics.read().values().cloned().collect()
     }
 
-    /// Whether the consumer runs, knows which queues or brokers it is to read, and may read them.
+    /// Whether the consumer is running, knows which queues or brokers to read, and has not been denied access.
     pub(super) fn is_assignment_known(&self) -> bool {
         let are_topics_healthy = self
             .topics()
@@ -182,7 +184,7 @@ impl Membership {
     /// Asks the server that will run a filter to validate it: a broker for an SQL expression, the filter servers for a
     /// WebAssembly module. If no server answers, the filter is accepted.
     pub(super) async fn check_filter(&self, subscription: &Subscription) -> Result<()> {
-        // Only a WebAssembly filter has an upload.
+        // Only a WebAssembly filter has a module to upload.
         if let Some(upload) = subscription.filter_upload(&self.group) {
             if self.settings.receiving.is_some() {
                 return Err(Error::invalid(
@@ -213,7 +215,8 @@ impl Membership {
             .await
         {
             Err(refused @ Error::Refused { .. }) => Err(refused),
-            // Accepted, or the broker is unreachable. An invalid expression is then refused at the first pull.
+            // The broker has accepted the expression, or is unreachable. In the second case, an invalid expression is
+            // refused at the first pull.
             _ => Ok(()),
         }
     }

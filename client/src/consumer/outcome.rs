@@ -8,13 +8,13 @@ use minimq_protocol::header::error_text;
 
 thread_local! {
     /// The text of the last handler error that was converted to an outcome on this thread. The conversion is a `From`
-    /// impl, and adding a field to the public outcome types would break the API. So the conversion leaves the text here
-    /// for the consumer to pick up.
+    /// impl, which can return only the outcome, and a field for the text in the public outcome types would break the
+    /// API. So the conversion leaves the text here for the consumer to pick up.
     pub(super) static CONVERTED: Cell<Option<String>> = const { Cell::new(None) };
 }
 
 fn record_error(error: &dyn Display) {
-    // The alternate form of `anyhow` has the causes too.
+    // With `{:#}`, an `anyhow` error prints its causes too.
     let text = format!("{error:#}");
     tracing::warn!(error = %error_text(&text), "the handler failed");
     CONVERTED.set(Some(text));
@@ -34,7 +34,7 @@ pub enum Outcome {
 }
 
 /// A new `Outcome` variant would break exhaustive matches, so a custom delay is encoded as
-/// `RetryAtLevel(i32::MIN + code)`. A code below this constant is the delay in milliseconds; otherwise it is this
+/// `RetryAtLevel(i32::MIN + code)`. A code below this constant is the delay in milliseconds; a higher code is this
 /// constant plus the delay in seconds.
 const SECONDS_CODE_BASE: u128 = 1 << 29;
 
@@ -66,8 +66,8 @@ impl Outcome {
         }
     }
 
-    /// The delay level for sending the message back: 0 lets the broker choose, and -1 makes it a dead letter. `None` if
-    /// it was consumed.
+    /// The delay level to request when the message is returned to the broker. 0 lets the broker choose, and -1 makes
+    /// the message a dead letter. `None` if the message was consumed.
     pub(crate) fn send_back_level(self) -> Option<i32> {
         match self {
             Self::Done => None,
@@ -110,7 +110,7 @@ impl OrderedOutcome {
 /// Results of the messages that one call of a handler got.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcomes {
-    /// The same for all.
+    /// The same outcome for all messages.
     All(Outcome),
     /// One outcome for each message, in order. Messages without an outcome are delivered again.
     Each(Vec<Outcome>),
@@ -152,8 +152,9 @@ impl<E: Display> From<Result<(), E>> for Outcomes {
     }
 }
 
-/// Wraps the result of a `try_run` handler, whose `Ok` value is an outcome. `Result` itself can have only one `From`
-/// conversion: with a second, the compiler could not infer the type of a handler that only returns `Err`.
+/// Wraps the result of a `try_run` handler, whose `Ok` value is an outcome. The wrapper is needed because `Result`
+/// itself can have only one `From` conversion. With a second, the compiler could not infer the type of a handler that
+/// only returns `Err`.
 pub(super) struct FallibleOutcome<O, E>(pub(super) Result<O, E>);
 
 impl<O: Into<Self>, E: Display> From<FallibleOutcome<O, E>> for Outcomes {

@@ -53,8 +53,8 @@ impl PullConsumerBuilder {
         self
     }
 
-    /// Whether each poll marks the messages of the previous one as consumed. On by default. If off,
-    /// [`PullConsumer::commit`] does that.
+    /// Whether each poll marks the messages of the previous poll as consumed. On by default. If it is off, only
+    /// [`PullConsumer::commit`] marks them.
     pub fn auto_commit(mut self, on: bool) -> Self {
         self.auto_commit = on;
         self
@@ -93,7 +93,7 @@ impl std::fmt::Debug for PullConsumerBuilder {
 /// [`stop`](Self::stop).
 ///
 /// Give each worker a clone, and let it keep that clone. A clone that polls marks only its own messages as consumed. If
-/// it is dropped before that, the other clones get them.
+/// it is dropped before it has marked them, the other clones get those messages.
 #[derive(Clone)]
 #[must_use = "the consumer stops when its last clone is dropped"]
 pub struct PullConsumer {
@@ -152,12 +152,12 @@ impl PullConsumer {
     }
 
     /// Marks all polled messages as consumed, and waits until the brokers have stored the offsets. A clone that polls
-    /// marks only its own messages. One that has never polled marks those of all clones, even if they are still being
-    /// processed.
+    /// marks only its own messages. A clone that has never polled marks the messages of all clones, even if they are
+    /// still being processed.
     ///
     /// # Errors
-    /// An offset was not stored. It is [`Error::CommitLost`] if its queue has gone to another member, which gets the
-    /// messages again.
+    /// Fails if an offset was not stored. The error is [`Error::CommitLost`] if the queue has gone to another member,
+    /// which gets the messages again.
     pub async fn commit(&self) -> Result<()> {
         self.poller.finish_own_or_others(usize::MAX);
         self.handle.commit().await
@@ -179,7 +179,7 @@ impl PullConsumer {
         MessageStream::new(self.handle.clone(), self.poller.polls.clone())
     }
 
-    /// Subscribes to a topic of a running consumer.
+    /// Subscribes the running consumer to a topic.
     pub async fn subscribe(&self, topic: &str, filter: impl Into<Filter>) -> Result<()> {
         self.handle.subscribe(topic, filter.into()).await
     }
@@ -300,8 +300,8 @@ impl PullConsumer {
             .await
     }
 
-    /// Offset of the first message of a queue stored at or after a time, ms since 1970. If all are older, that of the
-    /// last one.
+    /// Offset of the first message of a queue stored at or after a time, ms since 1970. If all messages are older, the
+    /// offset of the last message.
     pub async fn offset_for_time(&self, queue: &MessageQueue, timestamp: i64) -> Result<i64> {
         let queue = with_namespace(self.core(), queue);
         let first_offset = self
@@ -343,8 +343,8 @@ impl PullConsumer {
         self.handle.stats().await
     }
 
-    /// Commits consumed messages (with automatic commit also those of the last poll) and leaves the group. If several
-    /// clones poll, that is the last poll of this clone.
+    /// Commits consumed messages, and leaves the group. With automatic commit, the messages of the last poll count as
+    /// consumed. If several clones poll, only this clone's last poll counts.
     ///
     /// Call it only when the last poll is processed. Otherwise, as after a `select!`, call [`stop`](Self::stop).
     pub async fn shutdown(&self) {

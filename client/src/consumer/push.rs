@@ -77,7 +77,7 @@ impl PushConsumerBuilder {
     }
 
     /// How often a failed message is delivered again before it becomes a dead letter. Default: 16 for concurrent
-    /// handlers, unlimited for ordered ones. A consumer that broadcasts has no dead letters.
+    /// handlers, unlimited for ordered ones. A broadcasting consumer has no dead letters.
     pub fn max_retries(mut self, retries: i32) -> Self {
         self.spec.settings.max_retries = Some(retries.max(0));
         self
@@ -107,9 +107,9 @@ impl PushConsumerBuilder {
         self
     }
 
-    /// Starts the consumer. Many calls of the handler run at the same time, each with one message. The handler
-    /// returns `()`, a `Result<(), E>` or an [`Outcome`](crate::Outcome). After an error or a panic the message is
-    /// delivered again, with the text as its [last error](Delivery::last_error).
+    /// Starts the consumer. Many calls of the handler run at the same time, each with one message. The handler returns
+    /// `()`, a `Result<(), E>` or an [`Outcome`](crate::Outcome). After an error or a panic the message is delivered
+    /// again, with the text of the error or panic as its [last error](Delivery::last_error).
     ///
     /// ```no_run
     /// # async fn example(client: minimq_client::Client) -> minimq_client::Result<()> {
@@ -175,9 +175,12 @@ impl PushConsumerBuilder {
         O: Into<OrderedOutcome>,
     {
         self.spec.settings.is_ordered = true;
+        // Turn `max_span` off. It limits how far consumption runs ahead of a stuck message, which an ordered handler
+        // never passes.
         self.spec.settings.limits.span = None;
         if let Some(receiving) = &mut self.spec.settings.receiving {
             receiving.in_order = true;
+            // An ordered handler retries without limit by default. With `None`, the group's limit would apply.
             self.spec.settings.max_retries.get_or_insert(i32::MAX);
         }
         let pause = self.spec.settings.suspend_time;

@@ -130,11 +130,11 @@ impl Receiver {
     status_and_stop!("Receiver");
 
     /// Returns up to `most` messages as soon as any are available; a broker returns at most 32 at a time. Returns an
-    /// empty list if none arrives within `wait`. While brokers are unreachable, it keeps trying for that time. Safe to
-    /// cancel.
+    /// empty list if none arrives within `wait`. While brokers are unreachable, it keeps trying until `wait` is over.
+    /// Safe to cancel.
     ///
-    /// All brokers are asked at once. Surplus messages that no call takes within 100 ms are returned to their broker,
-    /// which does not count as a delivery attempt.
+    /// All brokers are asked at once. Surplus messages that no call takes within 100 ms are returned to their broker.
+    /// That does not count as a delivery attempt.
     pub async fn receive(&self, most: usize, wait: Duration) -> Result<Vec<Taken>> {
         if most == 0 {
             return Err(Error::invalid("most", "must be at least 1"));
@@ -142,8 +142,8 @@ impl Receiver {
         self.inbox.receive(most, wait).await
     }
 
-    /// Acknowledges messages of this receiver, with one request for each broker. If one of them has been redelivered
-    /// meanwhile, and so can no longer be acknowledged, the others still are.
+    /// Acknowledges messages of this receiver, with one request for each broker. A message that has been redelivered
+    /// meanwhile can no longer be acknowledged, but the other messages still are.
     pub async fn ack_all(&self, messages: &[Taken]) -> Result<()> {
         self.inbox.acknowledge(messages).await
     }

@@ -26,11 +26,12 @@ use crate::filter::{Filter, FilterUpload, Subscription};
 use crate::stats::ConsumerFigures;
 use crate::trace::{TraceKind, Tracer};
 
+/// Everything that a builder collects before the consumer starts.
 pub(super) struct ConsumerSpec {
     pub(super) core: Arc<Core>,
     pub(super) group: String,
     pub(super) settings: Settings,
-    /// By topic.
+    /// The subscriptions: the filter for each topic.
     pub(super) filters: BTreeMap<String, Filter>,
     /// The manually assigned queues, with namespaced topics. `None` if queues come from rebalancing.
     pub(super) manual_queues: Option<Vec<MessageQueue>>,
@@ -87,7 +88,7 @@ impl ConsumerSpec {
         let mut topics = BTreeSet::from_iter(subscribed.iter().map(|topic| topic.name()));
         topics.extend(manual_queues.iter().map(|queue| &*queue.topic));
         // Prepare the topics before joining the group. Once this consumer has joined, the other members give up queues
-        // to it, and those would sit idle during the preparation.
+        // to it, and those queues would sit idle during the preparation.
         try_join_all(Vec::from_iter(
             topics
                 .into_iter()
@@ -197,7 +198,7 @@ fn new_subscription(core: &Core, topic: &str, filter: Filter) -> Result<Subscrip
 }
 
 /// Waits for a stopping consumer of the same group in this client, and fails if one is still running. Brokers cannot
-/// tell the two apart, so the new consumer would get the queue locks of the one that is still draining.
+/// tell the two consumers apart, so the new consumer would get the queue locks of the one that is still draining.
 async fn wait_for_predecessor(core: &Core, group: &str) -> Result<()> {
     let predecessor = core
         .consumers

@@ -12,7 +12,8 @@ use crate::rebalance::Allocation;
 
 /// Lower bound of all periods, so that a period of zero does not cause a busy loop.
 pub(super) const MIN_PERIOD: Duration = Duration::from_millis(10);
-/// Brokers add the hold time to their clock, so it must be bounded. The consumer simply pulls again afterwards.
+/// The hold time must be bounded, because brokers add it to the current time. When it is over, the consumer simply
+/// pulls again.
 pub(super) const MAX_HOLD: Duration = Duration::from_secs(3600);
 pub(super) const MAX_INVISIBLE: Duration =
     Duration::from_millis(minimq_protocol::header::LONGEST_INVISIBLE_MS as u64);
@@ -21,8 +22,8 @@ pub(super) const MAX_INVISIBLE: Duration =
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum StartFrom {
     /// At the end: the group gets every message that is sent after its first consumer has finished starting. It also
-    /// gets the older messages of a queue whose first message the broker still has in memory, or whose broker was
-    /// unavailable during that start.
+    /// gets a queue's older messages if the broker still has the queue's first message in memory, or was unavailable
+    /// during that start.
     #[default]
     End,
     /// At the beginning.
@@ -71,6 +72,7 @@ pub(crate) struct Settings {
     pub(crate) from: StartFrom,
     pub(crate) allocation: Allocation,
     pub(crate) concurrency: usize,
+    /// The most messages that one handler call gets.
     pub(crate) handler_batch: usize,
     pub(crate) pull_batch: Option<i32>,
     pub(crate) limits: BufferLimits,
@@ -122,7 +124,7 @@ impl Default for Settings {
 
 impl Settings {
     /// How long a stop or a seek waits for the application to finish its messages. A rebalance applies this limit to
-    /// handlers only if it was set explicitly.
+    /// handlers only if the application has set it explicitly.
     pub(crate) fn drain(&self) -> Duration {
         self.drain.unwrap_or(Duration::from_secs(10))
     }
@@ -135,8 +137,8 @@ impl Settings {
         }
     }
 
-    /// How many messages a pull requests. Large pulls are cheaper for the broker, but the default shrinks with a low
-    /// limit of buffered messages, so that one pull does not overshoot it by much.
+    /// How many messages a pull requests. Large pulls are cheaper for the broker. But if the buffer's limit is low, the
+    /// default is smaller, so that one pull does not exceed the limit by much.
     pub(crate) fn pull_batch(&self) -> i32 {
         let default_batch = (self.limits.messages / 2).clamp(32, 256);
         self.pull_batch.unwrap_or(default_batch as i32)

@@ -46,8 +46,8 @@ macro_rules! shared_settings {
         }
 
         /// The memory budget for the bodies of unconsumed messages: 100 MiB by default. Fetching and decompression
-        /// pause while it is used up. One decompressed body, or one answer of a broker, may exceed it. All queues share
-        /// the budget; if there are several, each takes at most half.
+        /// pause while it is used up. One decompressed body, or one answer of a broker, may exceed the budget. All
+        /// queues share the budget; if there are several, each takes at most half.
         pub fn max_held_bytes(mut self, bytes: usize) -> Self {
             self.spec.settings.limits.bytes = bytes;
             self
@@ -88,7 +88,7 @@ macro_rules! shared_settings {
 
         /// How long a stop or a rebalance waits for running handlers. After that the handlers are cancelled, and their
         /// messages are delivered again. For a pull consumer, a rebalance waits this long for the messages that the
-        /// application has polled. Choose more than your longest job.
+        /// application has polled. Choose a time longer than your longest job.
         ///
         /// By default these waits take up to 10 s, except that a rebalance lets handlers run until their
         /// [timeout](crate::PushConsumerBuilder::handler_timeout).
@@ -114,13 +114,13 @@ pub(super) use shared_settings;
 macro_rules! status_and_stop {
     ($kind:literal) => {
         /// Waits until the consumer has tried all its queues or brokers, and [is
-        /// ready](crate::ConsumerStatus::is_ready). While no broker has its topics, it keeps waiting, so give it a
-        /// timeout if that is an error for you.
+        /// ready](crate::ConsumerStatus::is_ready). While no broker has its topics, it keeps waiting, so add a timeout
+        /// if you consider that an error.
         ///
         /// You need not wait for this before producers send messages. Safe to cancel.
         ///
         /// # Errors
-        /// A problem that is not transient, such as a wrong secret. The consumer still keeps trying.
+        /// Fails on a problem that is not transient, such as a wrong secret. The consumer still keeps trying.
         ///
         /// ```no_run
         #[doc = concat!("# async fn example(consumer: minimq_client::", $kind, ") {")]
@@ -147,7 +147,7 @@ macro_rules! status_and_stop {
             self.handle.membership.status()
         }
 
-        /// A stream that begins with the present state and problems, and then has each change.
+        /// A stream that begins with the present state and problems, and then reports each change.
         ///
         /// ```no_run
         #[doc = concat!("# async fn example(consumer: minimq_client::", $kind, ") {")]
@@ -161,9 +161,10 @@ macro_rules! status_and_stop {
             self.handle.membership.health.events()
         }
 
-        /// Stops the consumer and all its clones. It waits for running handlers for the [drain
-        /// time](crate::PushConsumerBuilder::drain), commits what is consumed, and leaves the group. Messages that the
-        /// application has got and not acknowledged or committed are delivered again, also those of the last poll.
+        /// Stops the consumer and all its clones. It gives running handlers the [drain
+        /// time](crate::PushConsumerBuilder::drain) to finish, commits the consumed messages, and leaves the group.
+        /// Messages that the application has neither acknowledged nor committed are delivered again, including those of
+        /// the last poll.
         ///
         /// The stop runs in its own task. It goes on if this call is cancelled, and every caller waits for its end.
         ///

@@ -14,7 +14,7 @@ use crate::stats::ConsumerCounters;
 const RATE_WINDOW_SECS: u64 = 60;
 const FAILURE_WINDOW_SECS: u64 = 3600;
 
-/// `second` counts from the consumer's start.
+/// The counts of one second. `second` counts from the consumer's start.
 #[derive(Debug, Default, Clone, Copy)]
 struct Bucket {
     second: u64,

@@ -44,8 +44,8 @@ pub struct ConsumerStatus {
 }
 
 impl ConsumerStatus {
-    /// The answer to a readiness probe. A degraded consumer is ready, so that one broker cannot take a whole service
-    /// out of use.
+    /// The answer to a readiness probe. A degraded consumer is ready, so that one failed broker cannot take a whole
+    /// service out of use.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         matches!(self.state, ConsumerState::Ready | ConsumerState::Degraded)
@@ -118,13 +118,13 @@ pub enum ConsumerEvent {
     State(ConsumerState),
     /// A part has begun to fail, or fails with another kind of error.
     Problem(ConsumerProblem),
-    /// A part works again, or is no longer this consumer's.
+    /// A part works again, or no longer belongs to this consumer.
     Resolved(ConsumerPart),
     /// The consumer's queues in a topic have changed.
     Assigned {
         /// The topic.
         topic: String,
-        /// All queues that the consumer has in it now.
+        /// All queues that the consumer has in the topic now.
         queues: Vec<MessageQueue>,
     },
     /// A queue continues at another offset: forwards if the broker has deleted unread messages, backwards if it has

@@ -10,7 +10,7 @@ use crate::clock::now_ms;
 use crate::hooks::{Consuming, HandlerEnd};
 use crate::panics::catch_panic;
 
-/// Spans one handler call, from the `before` hooks to the `after` hooks. Holds `None` if there are no hooks.
+/// Lasts for one handler call, from the `before` hooks to the `after` hooks. Holds `None` if there are no hooks.
 pub(super) struct HookScope<'a>(Option<HandlerCall<'a>>);
 
 struct HandlerCall<'a> {

@@ -7,7 +7,7 @@
 //! 1. `BatchedSend` takes a permit of the semaphore `capacity`, which limits the buffered messages.
 //! 2. `Batcher::put` appends it to the open batch, and returns a `BatchSlot` on which the sender waits.
 //! 3. The batch is closed, usually by `put` at the size or count limit, or by `send_due_batches` after the linger time.
-//!    Whatever the cause, it is then called a `FullBatch`.
+//!    A closed batch is called a `FullBatch`, even if it has reached no limit.
 //! 4. `dispatch` spawns `send_full`. That takes an in-flight permit, returns the `capacity` permits, and sends the
 //!    batch.
 //! 5. `ResultReporter` wakes the senders, and each takes its own receipt from the batch's result.
@@ -44,12 +44,13 @@ use crate::clock::now_ms;
 use crate::error::{Error, Result};
 use crate::message::Message;
 
+/// A message's position in its batch, through which the sender gets its receipt.
 struct BatchSlot {
     outcome: Arc<BatchOutcome>,
     index: usize,
 }
 
-/// The task ends with the producer.
+/// Starts the task that sends batches when their linger time is over. The task ends with the producer.
 pub(super) fn start(shared: &Arc<ProducerState>) {
     if shared.batcher.is_some() {
         let linger_task = shared.stopping.clone();
@@ -119,7 +120,8 @@ impl<'p> BatchedSend<'p> {
                 let deadline = batcher.batching.deadline(shared.settings.timeout);
                 batcher.wait_for_room(shared).await?;
                 let slot = batcher.put(shared, message)?;
-                // The batch gets the whole timeout, for the sake of its messages that have not waited.
+                // This message has waited for room, so it needs its own deadline. Its batch gets the whole timeout,
+                // because the other messages may not have waited.
                 let receipt = timeout_at(deadline, poll_fn(|cx| slot.poll(cx))).await;
                 receipt.map_err(|_| Error::Timeout {
                     what: "the message had to wait for room in a batch, and got no answer"
@@ -191,7 +193,7 @@ impl Batcher {
         Ok(())
     }
 
-    /// The caller must have taken a `capacity` permit, which is returned on failure.
+    /// The caller must have taken a `capacity` permit, which this function releases on failure.
     fn put(&self, shared: &Arc<ProducerState>, message: Message) -> Result<BatchSlot> {
         let slot = self.validate_and_append(shared, message);
         slot.inspect_err(|_| self.capacity.add_permits(1))
@@ -217,8 +219,8 @@ impl Batcher {
         })
     }
 
-    /// `full` receives up to two completed batches: the previous one if the message did not fit into it, and the
-    /// message's own if that is now full.
+    /// `full` receives up to two closed batches: the previous batch if the message did not fit into it, and the
+    /// message's own batch if that is now full.
     fn append(
         &self,
         shared: &ProducerState,

@@ -32,7 +32,7 @@ impl Default for Batching {
 }
 
 impl Batching {
-    /// When a batched send that starts now must end. The time for which it may linger is not part of its `timeout`.
+    /// The deadline of a batched send that starts now. The linger time is added to its `timeout`.
     pub(super) fn deadline(&self, timeout: Duration) -> Instant {
         Instant::now() + timeout + self.linger.min(FOREVER)
     }

@@ -127,12 +127,12 @@ impl ProducerBuilder {
 
     /// Timeout of one attempt.
     ///
-    /// By default, a send that could go to another broker gives up one attempt early, after a third of
-    /// [`timeout`](Self::timeout) or 30 s, whichever is less, and tries the other broker. The first broker may still
-    /// store the message. Any other attempt may take all the remaining time. Pass `Duration::MAX` to never give up
-    /// early.
+    /// By default, a send that could go to another broker abandons one of its attempts early, and tries the other
+    /// broker. It does so after a third of [`timeout`](Self::timeout) or 30 s, whichever is less. The first broker may
+    /// still store the message. Any other attempt may take all the remaining time. Pass `Duration::MAX` to never give
+    /// up early.
     ///
-    /// After a broker has timed out, sends that are free to choose avoid it until it answers again.
+    /// After a broker has timed out, sends that can choose their broker avoid that one until it answers again.
     pub fn attempt_timeout(mut self, timeout: Duration) -> Self {
         self.settings.attempt_timeout = Some(timeout);
         self
@@ -191,7 +191,7 @@ impl ProducerBuilder {
 
     /// Maximum number of sends awaiting an answer: 4096 by default. Further sends wait. A batch counts as one send.
     ///
-    /// This number also limits the messages buffered for batching, though that buffer always has room for two full
+    /// This number also limits the messages buffered for batching, except that the buffer always has room for two full
     /// batches.
     pub fn max_in_flight(mut self, sends: u32) -> Self {
         self.settings.max_in_flight = sends;
@@ -233,7 +233,7 @@ impl ProducerBuilder {
         self
     }
 
-    /// Adds a hook. Hooks run in the order in which they were added. A panic in a hook is logged; one in
+    /// Adds a hook. Hooks run in the order in which they were added. A panic in a hook is logged. A panic in
     /// [`before`](SendHook::before) also fails the send with [`Error::Forbidden`].
     pub fn hook(mut self, hook: impl SendHook + 'static) -> Self {
         self.hooks.push(Arc::new(PanicSafeHook(hook)));

@@ -49,7 +49,7 @@ impl HungBrokers {
     }
 }
 
-/// Whether each topic deduplicates. Brokers are queried only when a send needs the answer.
+/// Whether each topic deduplicates, by topic name. Brokers are queried only when a send needs the answer.
 #[derive(Default)]
 pub(super) struct DedupTopics(
     pub(super) DashMap<String, Arc<tokio::sync::Mutex<CachedDedupWindow>>>,

@@ -1,5 +1,5 @@
 //! The producer's part of deduplication. A broker set knows nothing of the messages of other sets. So all attempts of a
-//! send must go to one set, and all messages with the same `DEDUP_ID` to that id's *home* set.
+//! send must go to one set. So must all messages with the same `DEDUP_ID`: that set is the id's *home*.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -26,7 +26,7 @@ const HOME_GRACE_PERIOD: Duration = Duration::from_secs(600);
 
 pub(super) fn may_have_stored(error: &Error) -> bool {
     match (error.refusal_kind(), error.code()) {
-        // Only a store failure can happen after the message was written.
+        // Of these refusals, only a store failure can happen after the message was written.
         (Some(kind), _) => kind == RefusalKind::StoreFailed,
         // `SYSTEM_ERROR` may come from a broker that forwarded the send to its master. `SYSTEM_BUSY` is also used for a
         // message that was stored without confirmed flush or replication.
@@ -36,8 +36,8 @@ pub(super) fn may_have_stored(error: &Error) -> bool {
 }
 
 impl ProducerState {
-    /// If no broker answers, returns the cached value, or `None` without one. Fails if the lookup of another send lasts
-    /// beyond `deadline`.
+    /// Whether the topic deduplicates. If no broker answers, returns the cached value, or `None` if nothing is cached.
+    /// Fails if another send's lookup holds the cache entry beyond `deadline`.
     pub(super) async fn has_dedup_window(
         &self,
         topic: &str,
@@ -85,7 +85,7 @@ impl ProducerState {
             }
         }
         while let Some(answer) = calls.next().await {
-            // A broker that lacks this request does not deduplicate either.
+            // A broker that does not support this request does not deduplicate either.
             if let Ok(answer) = answer
                 && [response::SUCCESS, response::REQUEST_CODE_NOT_SUPPORTED].contains(&answer.code)
             {
@@ -95,7 +95,8 @@ impl ProducerState {
         None
     }
 
-    /// True also if the route is unknown, or if a set's master has recently left it.
+    /// Whether sends to the topic may go to more than one set. That is also assumed if the route is unknown, or has
+    /// recently lost a master.
     pub(super) fn may_reach_several_sets(&self, topic: &str) -> bool {
         let routes = &self.core.routes;
         routes
@@ -104,7 +105,7 @@ impl ProducerState {
             || !routes.lost_masters(topic).is_empty()
     }
 
-    /// Whether a message may have to go to the set of its `DEDUP_ID`, and so cannot take the next queue or join a
+    /// Whether a message may have to go to the home set of its `DEDUP_ID`, and so cannot take the next queue or join a
     /// batch.
     pub(super) fn may_need_dedup_routing(&self, message: &Message) -> bool {
         message.get_dedup_id().is_some()
@@ -127,7 +128,8 @@ impl ProducerState {
         {
             return Ok(None);
         }
-        // The candidates are the writable sets and those that are temporarily down, which remain the home of their ids.
+        // The candidates are the writable sets, and those that are temporarily down. An outage must not move an id to
+        // another home.
         let absent = self
             .core
             .routes

@@ -1,7 +1,7 @@
 //! Checks, before a send, that the broker supports the message's delay.
 //!
-//! A broker silently treats a level beyond its list as the last one. A user who passes 60, meaning seconds, would by
-//! default get two hours. So for a level beyond the default list, the client first asks for the broker's list.
+//! A broker silently treats a delay level above its highest as the highest. A user who passes 60, meaning seconds,
+//! would by default get two hours. So for a level beyond the default list, the client first asks for the broker's list.
 
 use minimq_protocol::Command;
 use minimq_protocol::code::request;

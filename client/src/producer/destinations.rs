@@ -9,7 +9,8 @@ use minimq_protocol::body::MessageQueue;
 use minimq_protocol::header::SendMessageTemplate;
 use minimq_remoting::Connection;
 
-/// Valid until a route, a connection or the set of hung brokers changes.
+/// Everything that the fast path needs to send to one topic. Valid until a route, a connection or the set of hung
+/// brokers changes.
 pub(super) struct Destinations {
     /// One entry for each writable queue, in route order, except for the queues of hung brokers.
     pub(super) queues: Vec<Destination>,

@@ -37,7 +37,7 @@ thread_local! {
 }
 
 impl Destinations {
-    /// `None` if a master is unknown or not connected, or if all are hung.
+    /// `None` if a master is unknown or not connected, or if all masters are hung.
     fn new(shared: &ProducerState, topic: &str) -> Option<Self> {
         name::check_topic(topic).ok()?;
         name::check_send_allowed(topic).ok()?;
@@ -102,7 +102,7 @@ impl ProducerState {
         Some(new)
     }
 
-    /// Whether the message needs nothing that only the slow path has.
+    /// Whether the message can do without the features that only the slow path has.
     fn may_take_fast_path(&self, message: &Message) -> bool {
         self.hooks.is_empty()
             && self.queue_selector.is_round_robin()
@@ -123,14 +123,15 @@ pub(super) struct FastSend<'p> {
 }
 
 enum State<'p> {
-    /// The message is not sent yet. If it had to wait for an in-flight permit, the option has the start of the wait and
-    /// the permit.
+    /// The message is not sent yet. If it had to wait for an in-flight permit, the `Option` holds the time at which the
+    /// wait began, and the permit.
     New(Message, Option<(Instant, SemaphorePermit<'p>)>),
     Sent(Attempt<'p>),
     Slow(BoxFuture<'p, Result<SendReceipt>>),
     Done,
 }
 
+/// A request that is written, and awaits its answer.
 struct Attempt<'p> {
     call: PendingCall,
     message: Message,

@@ -27,9 +27,9 @@ use crate::stats::ProducerFigures;
 /// the message by value. They wait while too many sends are in flight or a broker's rate quota is exceeded, and fail
 /// after the timeout set in the builder.
 ///
-/// A message may be stored even if its send has failed, unless [`Error::never_sent`] is true. If the send is repeated,
-/// the message may be stored twice, with the same unique id. A topic with the attribute `dedup.window` prevents that:
-/// see [`Message::dedup_id`].
+/// A message may be stored even if its send has failed, unless [`Error::never_sent`] is true. If the producer repeats
+/// an attempt, the message may be stored twice, with the same unique id. A topic with the attribute `dedup.window`
+/// prevents that: see [`Message::dedup_id`].
 ///
 /// # Cancel safety
 ///
@@ -151,9 +151,10 @@ impl Producer {
             .await
     }
 
-    /// Sends a message in a message group, whose messages keep their order. It is unrelated to the producer group.
-    /// Consumers that receive in order get one message of a group at a time, and a failing message holds up only its
-    /// own group. The queue is chosen as by [`send_keyed`](Self::send_keyed), with `group` as the key.
+    /// Sends a message in a message group, whose messages keep their order. A message group is unrelated to the
+    /// producer group. Consumers that receive in order get one message of a group at a time, and a failing message
+    /// holds up only its own group. The queue is chosen as by [`send_keyed`](Self::send_keyed), with `group` as the
+    /// key.
     pub async fn send_in_group(&self, group: &str, message: Message) -> Result<SendReceipt> {
         let name = minimq_protocol::properties::name::SHARDING_KEY;
         self.send_keyed(group, message.property(name, group)).await
@@ -199,7 +200,8 @@ impl Producer {
         shared.send_counters.track(1, sending).await
     }
 
-    /// Sends a message to the queue whose index `select` returns. If it panics, the send fails with [`Error::Invalid`].
+    /// Sends a message to the queue whose index `select` returns. If `select` panics, the send fails with
+    /// [`Error::Invalid`].
     pub async fn send_selected<S>(&self, message: Message, select: S) -> Result<SendReceipt>
     where
         S: Fn(&[MessageQueue]) -> usize + Send + Sync,
@@ -241,7 +243,7 @@ impl Producer {
         self.shared().send_counters.track(count, sending).await
     }
 
-    /// Sends a message together with others that are sent at about the same time, see
+    /// Sends a message together with others that are sent at about the same time; see
     /// [`batching`](crate::ProducerBuilder::batching). The receipt has the message's own id and offset. If the future
     /// is dropped after it was polled, the message is sent nevertheless. Messages have no order: each batch may go to
     /// another queue, and a message that waits for room in a batch may be overtaken. For order, see
@@ -266,9 +268,9 @@ impl Producer {
     }
 
     /// As [`send_keyed`](Self::send_keyed), but in a batch with other messages for the same queue, see
-    /// [`batching`](crate::ProducerBuilder::batching). Start many sends at a time: those with one key are stored in the
-    /// order in which their futures are first polled. If one fails, those with its key that wait behind it fail with
-    /// [`Error::EarlierFailed`].
+    /// [`batching`](crate::ProducerBuilder::batching). Start many sends at a time. Those with the same key are stored
+    /// in the order in which their futures are first polled. If a send fails, the later sends with its key that are
+    /// still waiting fail with [`Error::EarlierFailed`].
     pub async fn send_keyed_batched(&self, key: &str, message: Message) -> Result<SendReceipt> {
         let shared = self.shared();
         shared
@@ -286,7 +288,8 @@ impl Producer {
     /// [`send_in_transaction`](Self::send_in_transaction), unless your work does not fit into a closure.
     ///
     /// The producer needs a [`transaction_checker`](crate::ProducerBuilder::transaction_checker), which the broker asks
-    /// about undecided transactions. That includes a message that was stored although this future was dropped.
+    /// about undecided transactions. If this future is dropped, the message may still be stored, and the broker then
+    /// asks about it too.
     ///
     /// ```no_run
     /// # use minimq_client::*;
@@ -445,8 +448,8 @@ impl ProducerState {
             let all_permits = self.settings.max_in_flight;
             self.in_flight.acquire_many(all_permits).await
         };
-        // Holding all permits means that no send is in flight. Close the semaphore before releasing them, so that none
-        // can start.
+        // Holding all permits means that no send is in flight. Close the semaphore before releasing them, so that no
+        // new send can start.
         let drained = tokio::time::timeout(self.settings.timeout, drained).await;
         self.in_flight.close();
         drop(drained);

@@ -46,8 +46,8 @@ impl ProducerState {
         }
     }
 
-    /// The minimum unanswered wait that marks a broker as hung. A shorter timeout proves nothing: the send may have
-    /// been near its deadline.
+    /// A broker counts as hung only if it has left a request unanswered for this long. A shorter timeout proves
+    /// nothing, because the send may have been near its deadline.
     fn hung_threshold(&self) -> Duration {
         let failover = failover_time(self.settings.timeout);
         failover.min(self.settings.attempt_timeout.unwrap_or(failover)) / 2
@@ -84,8 +84,8 @@ impl ProducerState {
             .spawn(probing.run_until_cancelled_owned(probe));
     }
 
-    /// The step precedes sending the message. So its timeout is returned as a connect error, and the message counts as
-    /// never sent.
+    /// Runs a step that comes before the message is sent, such as connecting. Its timeout is returned as a connect
+    /// error, so that the message counts as never sent.
     pub(super) async fn run_step_with_timeout(
         &self,
         limit: Duration,

@@ -1,9 +1,8 @@
 //! Hashes a message's sharding key to a queue, so that messages with the same key keep their order.
 //!
 //! By default the key selects among the writable queues of the topic's current route, so keys move when a broker goes
-//! down. The setting `strict_order` uses a stable list instead: the topic's *order configuration* (a fixed list of
-//! brokers and queue counts at the name servers) or, without one, the queues of every broker seen in the topic's routes
-//! so far.
+//! down. The setting `strict_order` uses a stable list instead: the topic's order configuration or, if it has none, the
+//! queues of every broker seen in the topic's routes so far.
 
 use minimq_protocol::body::MessageQueue;
 use minimq_protocol::hash::java_string_hash;
@@ -20,8 +19,8 @@ pub(super) fn index_of(key: &str, queue_count: usize) -> usize {
 }
 
 impl ProducerState {
-    /// Normally only a changed route rebuilds the cached queue list, but while a topic is resized, its order
-    /// configuration may change although its route does not.
+    /// Makes the next send rebuild the topic's queue list. Normally only a changed route does that. But while a topic
+    /// is resized, its order configuration may change although its route does not.
     pub(super) fn invalidate_queues(&self, topic: &str) {
         if let Some(mut cached) = self.strict_order_queues.get_mut(topic) {
             cached.route = None;

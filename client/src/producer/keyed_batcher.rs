@@ -50,7 +50,7 @@ impl PendingQueue {
         self.waiting.len() >= batching.max_messages || self.bytes >= batching.max_bytes
     }
 
-    /// Messages whose time is over are kept apart, so that they fail alone.
+    /// Messages whose deadline has passed get a batch of their own, so that their failure affects no others.
     fn take_batch(&mut self, batching: Batching) -> (Vec<Message>, Vec<SendWaiter>) {
         let (mut messages, mut waiters, mut bytes) = (Vec::<Message>::new(), Vec::new(), 0);
         let now = Instant::now();
@@ -100,7 +100,7 @@ pub(super) async fn send(
     let (result_sender, receipt) = oneshot::channel();
     let enqueue = async {
         // Without `unconstrained`, a task that has used up tokio's cooperative budget would yield before queuing for
-        // the lock, and could be overtaken.
+        // the lock, and a later send could overtake it.
         let _guard = unconstrained(admission_lock.lock()).await;
         let queue = shared.queue_of_key(&topic, key).await?;
         let Ok(permit) = pending_queues.capacity.clone().acquire_owned().await else {
@@ -154,8 +154,8 @@ async fn run_batch_sender(shared: Arc<ProducerState>, queue: MessageQueue) {
     } = &shared.pending_queues;
     let mut guard = RemoveOnDrop(&shared, Some(&queue));
     loop {
-        // `Ok` is a batch to send now. `Err` is no failure: it has the linger time left, and the signal of a full
-        // batch.
+        // `Ok` is a batch to send now. `Err` means "wait": it holds the remaining linger time, and the signal that a
+        // batch has become full.
         let next = {
             let mut by_queue = pending_by_queue.lock();
             let pending = by_queue
@@ -243,7 +243,8 @@ async fn send_batch(
     }
 }
 
-/// Sending a message after a failed one with the same key would break that key's order.
+/// Fails the pending messages that have one of `keys`. Sending a message after a failed one with the same key would
+/// break that key's order.
 fn fail_pending_with_keys(
     shared: &ProducerState,
     queue: &MessageQueue,

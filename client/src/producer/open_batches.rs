@@ -30,8 +30,8 @@ pub(super) struct Batcher {
 #[derive(Default)]
 pub(super) struct OpenBatches {
     pub(super) topics: HashMap<String, TopicBatches>,
-    /// Whether the task that sends due batches is running or will wake when the first batch is due. If not, it must
-    /// be woken.
+    /// Whether the task `send_due_batches` is running, or will wake when the first batch is due. If not, a new batch
+    /// must wake it.
     pub(super) is_timer_armed: bool,
     pub(super) closed: bool,
 }
@@ -39,7 +39,8 @@ pub(super) struct OpenBatches {
 pub(super) struct TopicBatches {
     /// Includes the client's namespace.
     pub(super) name: String,
-    /// The first is for messages that do not wait for flush and replication, the second for those that do.
+    /// The open batches. The first is for messages that do not wait for flush and replication, the second for those
+    /// that do.
     pub(super) batches: [Option<Batch>; 2],
     /// The number of messages in the previous batch, indexed like `batches`.
     pub(super) last_counts: [usize; 2],
@@ -76,8 +77,8 @@ pub(super) struct BatchReceipt {
     id_ends: Vec<usize>,
     /// The same for `combined.offset_id`.
     offset_id_ends: Vec<usize>,
-    /// The same for the placements. The broker reports them only if it has found a duplicate, since the offsets are
-    /// then not consecutive.
+    /// The same for the placements. The broker reports placements only if it has found a duplicate, since the messages'
+    /// offsets are then not consecutive.
     placement_ends: Vec<usize>,
 }
 

@@ -15,7 +15,7 @@ pub(crate) struct Outgoing {
     pub(crate) body: Bytes,
     /// The messages' unique ids, joined by `,`.
     pub(crate) unique_keys: String,
-    /// For a batch, the id of the first message that has one.
+    /// For a batch, this is the first deduplication id among its messages.
     pub(crate) dedup_id: Option<String>,
     pub(crate) delay_level: i32,
     pub(crate) is_timed: bool,

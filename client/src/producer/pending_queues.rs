@@ -20,7 +20,7 @@ pub(super) struct PendingQueues {
     pub(super) admission_locks: DashMap<String, Arc<tokio::sync::Mutex<()>>>,
     /// Limits the total number of pending messages.
     pub(super) capacity: Arc<Semaphore>,
-    /// An entry exists only while the task that sends its batches is running.
+    /// The pending messages of each queue. An entry exists only while the task that sends its batches is running.
     pub(super) by_queue: Mutex<HashMap<MessageQueue, PendingQueue>>,
 }
 

@@ -89,14 +89,14 @@ impl QueueSelector {
         if available.is_some() {
             return available;
         }
-        // Every other broker is being avoided, so fall back to one of the better ones.
+        // Every other broker is being avoided, so fall back to one of the faster brokers.
         let least_bad = latencies.least_bad(now);
         next_suitable(queues, start, |queue| {
             Some(&queue.broker_name) == least_bad.as_ref()
         })
     }
 
-    /// `None` means that the attempt failed.
+    /// A `latency` of `None` means that the attempt failed.
     pub(super) fn record(&self, broker: &str, latency: Option<Duration>) {
         self.record_at(broker, latency, Instant::now());
     }

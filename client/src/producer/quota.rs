@@ -1,12 +1,12 @@
 //! When a broker refuses a send as over quota, the producer waits and sends it again.
 //!
-//! Refused sends enter a wait queue, and later sends queue behind them. After the broker's retry-after time, the oldest
-//! send is retried alone. Each answer that is not a refusal allows one more send in flight, like TCP's slow start, so
-//! the broker is not flooded with sends that it must refuse.
+//! Refused sends enter a wait queue, and later sends queue behind them. The refusal says how long to wait. After that
+//! time, the oldest send is retried alone. Each answer that is not a refusal allows one more send in flight, like TCP's
+//! slow start, so the broker is not flooded with sends that it must refuse.
 //!
-//! *Ordered* sends, those to a specific message queue, always go through a wait queue, because they must keep their
-//! order. An ordered send that starts while another is in flight carries the request flag `FLAG_FOLLOWS`. The flag
-//! tells the broker not to store this send if it has refused the earlier one.
+//! A send to a specific message queue is *ordered*. It always goes through a wait queue, so that it keeps its place
+//! among the others. An ordered send that starts while another is in flight carries the request flag `FLAG_FOLLOWS`.
+//! The flag tells the broker not to store this send if it has refused the earlier one.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
-//! The wait queues for sends that a quota has refused. The *window* is the number of sends that a throttled queue
-//! allows in flight.
+//! The wait queues for sends that a quota has refused. A refusal *throttles* a wait queue: it then allows only a
+//! limited number of sends in flight, its *window*.
 //!
-//! A send gets a `QuotaWaiter`, whose ticket fixes its position, and goes through these steps:
+//! A send gets a `QuotaWaiter`, whose ticket number fixes its position in the wait queue, and goes through these steps:
 //!
 //! 1. `wait_until_allowed` waits for its turn. It returns at once if the queue has had no refusal.
 //! 2. `call` sends the request.
@@ -25,7 +25,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
-/// Caps the broker's retry-after time, because the quota may be raised meanwhile.
+/// Caps the waiting time that a refusal demands, because the quota may be raised meanwhile.
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
@@ -51,8 +51,9 @@ pub(super) struct WaitQueue {
 pub(super) struct Throttle {
     refusal: Command,
     until: Instant,
-    /// How many sends may be in flight. A refusal sets it to 0, and no send starts until those in flight are answered:
-    /// they may be refused too, and be older than the waiting ones. The first send to resume sets it to 1.
+    /// How many sends may be in flight. A refusal sets this to 0. No send then starts until those in flight are
+    /// answered, because they may be refused too, and must then be retried before the newer ones. The first send to
+    /// resume sets it to 1.
     window: usize,
 }
 
@@ -92,9 +93,10 @@ impl WaitQueue {
         }
     }
 
-    /// Counts a send as in flight, and returns its request flag, with which the broker keeps the order. `FLAG_FOLLOWS`,
-    /// if another send is in flight, makes the broker refuse this send if it has refused an earlier one.
-    /// `FLAG_RESUMES`, on the first send after a refusal, ends that. Otherwise the flag is 0.
+    /// Counts a send as in flight, and returns the request flag with which the broker keeps the order. If another send
+    /// is in flight, the flag is `FLAG_FOLLOWS`, and the broker refuses this send if it has refused an earlier one. The
+    /// first send after a refusal has `FLAG_RESUMES`, which makes the broker accept sends again. Otherwise the flag is
+    /// 0.
     fn start_send(&mut self) -> i32 {
         self.in_flight += 1;
         if self.in_flight > 1 {
@@ -159,7 +161,7 @@ impl QuotaWaiter<'_> {
         wake.clone()
     }
 
-    /// After the first poll of `call`, which writes the request, lets the next waiting send proceed.
+    /// Runs `call`. Its first poll writes the request, and the next waiting send may then proceed.
     pub(super) async fn call<T>(&self, call: impl Future<Output = T>) -> T {
         let mut call = pin!(call);
         // Only a send that has had to wait is listed in `waiting`.
@@ -204,7 +206,8 @@ impl Drop for QuotaWaiter<'_> {
         wait_queue.waiting.remove(&self.ticket);
         if self.is_in_flight {
             wait_queue.in_flight -= 1;
-            // A window of 0 means that the send predates the latest refusal, and proves nothing.
+            // A window of 0 means that this send began before the latest refusal. Its answer does not show that the
+            // quota has room, so the window stays.
             if let Some(throttle) = wait_queue
                 .throttle
                 .as_mut()

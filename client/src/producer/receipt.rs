@@ -11,8 +11,9 @@ use crate::core::header_of;
 use crate::error::{Error, Result};
 use crate::settings::Settings;
 
-/// Marks a `transaction_id` that also carries placements, in the form `repeats=PLACEMENTS USUAL_VALUE`. They are packed
-/// into that field because adding a field to `SendReceipt` would break programs that construct or destructure it.
+/// Marks a `transaction_id` that also carries placements, in the form `repeats=PLACEMENTS USUAL_VALUE`. The placements
+/// are packed into that field because adding a field to `SendReceipt` would break programs that construct or
+/// destructure it.
 const DUPLICATES_PREFIX: &str = "repeats=";
 
 /// How a message was stored.
@@ -33,7 +34,7 @@ pub enum SendStatus {
 pub struct SendReceipt {
     /// Whether flush and replication were confirmed.
     pub status: SendStatus,
-    /// The unique id that this client assigned, or for a duplicate that of the first copy. For a batch, the ids are
+    /// The unique id that this client assigned, or for a duplicate the id of the first copy. For a batch, the ids are
     /// joined by `,`.
     pub id: String,
     /// The id that the broker assigned, made of its address and the commit-log offset. For a batch, the ids are joined
@@ -58,7 +59,7 @@ impl SendReceipt {
     }
 
     /// Whether the topic had this message already, and so has not stored it again. The ids, the queue and the offset
-    /// are then those of the first copy. For a batch, whether that holds for all of its messages.
+    /// are then those of the first copy. For a batch, whether all of its messages are duplicates.
     ///
     /// Only a topic with the attribute `dedup.window` recognises duplicates. The first copy may be from an earlier
     /// attempt of this send.

@@ -96,8 +96,9 @@ async fn register_for_replies(
             tracing::debug!(%cluster, %error, "the reply topic has no route");
         }
     }
-    // A hung broker never answers its heartbeat. It may also cost the request and the reply a third of the timeout
-    // each, before they fail over. So wait only a sixth here; the heartbeats continue in the background.
+    // A hung broker never answers its heartbeat, so wait only a sixth of the timeout here. The rest is needed, because
+    // the request and the reply may each lose a third at that broker before they fail over. The heartbeats continue in
+    // the background.
     let _ = tokio::time::timeout(timeout / 6, core.heartbeat_without_uploads()).await;
     shared.request_topics.insert(topic.to_owned());
     Ok(())

@@ -44,8 +44,8 @@ const MAX_BACKOFF: Duration = Duration::from_millis(150);
 /// Between attempts, a route is fetched again if it is older than this.
 const MAX_ROUTE_AGE: Duration = Duration::from_millis(100);
 
-/// A send that had to wait for its turn is only started if more than this time is left, because calls may time out
-/// 2 ms early.
+/// A send that had to wait for a permit or an earlier batch starts only if more than this time is left, because calls
+/// may time out 2 ms early.
 pub(super) const MIN_REMAINING_TIME: Duration = Duration::from_millis(5);
 
 impl Outgoing {
@@ -239,16 +239,17 @@ impl ProducerState {
                 .await;
             let may_retry = self.may_retry(&error, &target, &attempts);
             let backoff = match error {
-                // Skip the backoff while exactly one attempt is uncounted, typically a first attempt that could not
-                // connect: another broker can be tried at once.
+                // Skip the backoff if exactly one attempt so far has not counted towards the retry limit. That is
+                // typically a first attempt that could not connect, and another broker can be tried at once.
                 Error::Call(_) if attempts.counted_attempts + 1 == attempts.total_attempts => {
                     Duration::ZERO
                 }
                 _ => attempts.backoff,
             };
             if !may_retry || Instant::now() + backoff >= attempts.deadline {
-                // If the last error implies that nothing was stored, return the ambiguous error instead, so that the
-                // caller does not assume that resending is free of duplicates.
+                // If the last error implies that nothing was stored, return `ambiguous_error` instead. An earlier
+                // attempt may have stored the message, so the caller must not assume that resending creates no
+                // duplicate.
                 let error = ambiguous_error
                     .filter(|_| error.never_sent() || is_over_quota(&error))
                     .unwrap_or(error);
@@ -310,8 +311,8 @@ impl ProducerState {
         // another broker set, which could not recognise the duplicate. Skip the lookup if neither applies.
         if may_pin && (matches!(target, SendTarget::Queue(_)) || self.may_reach_several_sets(topic))
         {
-            // The lookup may fail too. After a timeout, pin anyway: failing over from a broker that is only slow would
-            // risk a duplicate and gain little.
+            // If it cannot be found out whether the topic deduplicates, pin only after a timeout: failing over from a
+            // broker that is only slow would risk a duplicate and gain little.
             let pin_if_unknown = attempts.has_timed_out && matches!(target, SendTarget::Any);
             let has_window = self.has_dedup_window(topic, attempts.deadline).await;
             attempts.pinned_to_queue = has_window.ok().flatten().unwrap_or(pin_if_unknown);
@@ -429,7 +430,8 @@ impl ProducerState {
         self.evaluate_attempt(&addr, result, attempts, may_resend_unconfirmed)
     }
 
-    /// Deduplication may dictate the queue: that of an earlier attempt, or one at the home set of the deduplication id.
+    /// The queue that deduplication demands, if any: the queue of an earlier attempt, or a queue at the home set of the
+    /// deduplication id.
     async fn required_queue(
         &self,
         route: &Route,
@@ -444,7 +446,7 @@ impl ProducerState {
         }
     }
 
-    /// If the master is hung, refreshes the route first, since it may have been replaced.
+    /// If the master is hung, refreshes the route first, since the master may have been replaced.
     async fn master_address(
         &self,
         route: &Route,

@@ -29,25 +29,29 @@ pub(crate) struct ProducerState {
     pub(crate) settings: Settings,
     pub(super) queue_selector: QueueSelector,
     pub(super) hung_brokers: Arc<HungBrokers>,
+    /// Limits the sends that await an answer to `max_in_flight`.
     pub(super) in_flight: Arc<Semaphore>,
     /// Topics to which messages were sent. Their routes are refreshed regularly.
     pub(super) topics: DashMap<String, ()>,
-    /// Topics to which requests can be sent, because the brokers that may get their replies know this client.
+    /// Topics that are ready for `Producer::request`: the client has sent a heartbeat to the brokers that deliver their
+    /// replies.
     pub(super) request_topics: DashSet<String>,
-    /// By topic.
+    /// The fast path's cache of queues and connections, by topic.
     pub(super) destinations: DashMap<String, Arc<Destinations>>,
     /// By broker address: the highest delay level that the broker supports. Filled on demand.
     pub(super) delay_levels: DashMap<String, i32>,
-    /// By topic.
+    /// By topic: the queues among which keyed sends choose, if `strict_order` is set.
     pub(super) strict_order_queues: DashMap<String, StrictOrderQueues>,
     pub(super) dedup_topics: DedupTopics,
     pub(super) transaction_checker: Option<TransactionChecker>,
     pub(super) transaction_check_permits: Arc<Semaphore>,
     pub(super) has_left_group: AtomicBool,
     pub(super) shutdown: Shutdown,
-    /// `None` if automatic batching is off.
+    /// The buffers of `send_batched`. `None` if automatic batching is off.
     pub(super) batcher: Option<Batcher>,
+    /// The messages of `send_keyed_batched` that are not sent yet.
     pub(super) pending_queues: PendingQueues,
+    /// The sends that wait because a broker's quota is exceeded.
     pub(super) quota_wait_queues: QuotaWaitQueues,
     pub(super) send_counters: SendCounters,
     /// Cancelled when the producer shuts down, which flushes incomplete batches at once.

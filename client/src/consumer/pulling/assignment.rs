@@ -37,11 +37,12 @@ use crate::error::{Error, Result};
 use crate::panics::catch_panic;
 use crate::queue_offsets::OffsetSource;
 
-/// How long the queues of a slow broker may delay a step that concerns all queues.
+/// How long a step that concerns all queues waits for those of a slow broker.
 const SLOW_BROKER_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(in crate::consumer) struct Assignment {
     runner: QueueRunner,
+    /// Whether the application chooses the queues, instead of a rebalance.
     pub(in crate::consumer) is_manual: bool,
     table: Mutex<AssignmentTable>,
 }
@@ -101,14 +102,14 @@ impl Assignment {
         &self.runner.membership
     }
 
-    /// Every message sent after this call is delivered.
+    /// Records where the group starts in the topic's queues, so that every message sent after this call is delivered.
     pub(in crate::consumer) async fn record_start_offsets(&self, topic: &str) {
         self.runner.start_offsets.record_fallbacks_once(topic).await;
     }
 
     /// Call this only after a heartbeat has registered the group. Otherwise, once the first queue has an offset, the
-    /// broker takes the group for an existing reader and the other queues for newly added ones, and has it read those
-    /// from the beginning.
+    /// broker would take the group for an existing reader, and the other queues for newly added ones. The group would
+    /// then read those queues from the beginning.
     pub(in crate::consumer) async fn commit_start_offsets(&self, topic: &str) {
         if !self.is_manual {
             self.runner.start_offsets.commit_end_offsets(topic).await;
@@ -125,7 +126,7 @@ impl Assignment {
     pub(in crate::consumer) async fn start(self: &Arc<Self>) {
         _ = timeout(SLOW_BROKER_TIMEOUT, self.runner.stages.acquiring.wait()).await;
         self.membership().spawn(self.clone().announce_changes());
-        // `started` is a latch: cancelling it releases the queue tasks.
+        // Cancelling `started` is the signal that lets the queue tasks begin.
         self.runner.started.cancel();
     }
 
@@ -209,8 +210,8 @@ impl Assignment {
                 .fetch_sub(1, Ordering::Relaxed);
             let mut table = this.table.lock();
             table.slots.remove(&*slot.queue);
-            // The task has ended, but the queue is assigned: its lock was lost, or it was reassigned while draining.
-            // Start over.
+            // The task has ended, but the queue is assigned: either its lock was lost, or it was assigned to this
+            // consumer again while draining. Start over.
             if table.is_assigned(&slot.queue) {
                 let next = QueueSlot::new(this.membership(), (*slot.queue).clone());
                 next.paused.send_replace(*slot.paused.borrow());
@@ -360,7 +361,7 @@ impl Assignment {
         if queues.len() < self.table.lock().assigned.values().map(BTreeSet::len).sum() {
             return None;
         }
-        // Ask the brokers: the end offset from the last pull is stale precisely when the consumer is stuck.
+        // Ask the brokers: a stuck consumer does not pull, so the end offset from its last pull would hide its lag.
         let lags = queues.iter().map(|queue| async {
             let end = core
                 .max_offset(
@@ -418,7 +419,8 @@ impl Assignment {
         }
     }
 
-    /// The brokers learn of the change by a new subscription version.
+    /// Tells the application and the brokers about the topic's new queues. The brokers are told by a heartbeat with a
+    /// new subscription version.
     fn announce(&self, topic: &str, queues: &[MessageQueue]) {
         let Membership {
             core,

@@ -26,8 +26,8 @@ const HEDGE_DELAY: Duration = Duration::from_millis(300);
 
 /// Never returns.
 pub(in crate::consumer) fn keep_balanced(assignment: Arc<Assignment>) -> impl Future<Output = ()> {
-    // The consumer's start waits for this token, which is dropped after the first round. It is taken outside the
-    // future, so that it exists before the task runs.
+    // The consumer's start waits for this token, which is dropped after the first round. The token is created outside
+    // the future, so that it exists before the task runs.
     let mut first_round = Some(assignment.expect_queues());
     async move {
         let Membership {
@@ -135,7 +135,8 @@ async fn member_ids(membership: &Membership, topic: &str, route: &Route) -> Resu
     ids
 }
 
-/// A list without this client counts as a refusal, except for a fixed allocation, which ignores the list.
+/// If this client is missing from the broker's list, that counts as a refusal, unless the allocation is fixed and so
+/// ignores the list.
 async fn member_ids_at(membership: &Membership, addr: &str) -> Result<Vec<String>> {
     let Membership {
         core,

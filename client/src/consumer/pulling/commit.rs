@@ -38,7 +38,7 @@ pub(super) async fn commit(
         check_ownership(queue).await?;
     }
     store.write(&queue.queue, offset, kind).await?;
-    // A one-way repeat of a confirmed offset leaves it confirmed.
+    // Repeating a confirmed offset in a one-way commit leaves that offset confirmed.
     last.is_confirmed =
         kind == CommitKind::Confirmed || last.is_confirmed && last.offset == Some(offset);
     last.offset = Some(offset);
@@ -46,7 +46,7 @@ pub(super) async fn commit(
     Ok(SideEffects::Possible)
 }
 
-/// Fails if this consumer may have lost the queue's lock, or its offset is no longer valid at the master.
+/// Fails if this consumer may have lost the queue's lock, or if the offset to commit is no longer valid at the master.
 async fn check_ownership(queue: &AssignedQueue) -> Result<()> {
     let master = match queue
         .membership
@@ -78,8 +78,8 @@ async fn check_ownership(queue: &AssignedQueue) -> Result<()> {
     }
 }
 
-/// A periodic commit is one-way. If the offset has not moved since the last commit, it is also confirmed once, so that
-/// the consumer can later stop without contacting the broker.
+/// A periodic commit is one-way. If the offset has not moved since the last commit, one confirmed commit follows, so
+/// that the consumer can later stop without contacting the broker.
 async fn periodic_commit(store: &OffsetStore, queue: &AssignedQueue) -> Result<()> {
     let is_idle = queue.last_commit.lock().await.offset == Some(queue.committable());
     commit(store, queue, CommitKind::Oneway).await?;
@@ -111,8 +111,8 @@ pub(super) async fn commit_periodically(store: &OffsetStore, queue: &AssignedQue
     }
 }
 
-/// Forbids further commits of a closed queue. `result` is that of the final commit: if it failed and the offset is not
-/// stored, a lost commit is reported.
+/// Forbids further commits of a closed queue. `result` is the result of the final commit. If that failed and the offset
+/// is not stored, a lost commit is reported.
 pub(super) async fn finalize_commits(queue: &AssignedQueue, result: Result<()>) {
     let mut last = queue.last_commit.lock().await;
     last.is_final = true;

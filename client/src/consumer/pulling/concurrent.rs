@@ -22,7 +22,7 @@ use crate::hooks::HandlerEnd;
 /// If a failed message could not be sent back, its handler is called again after this time.
 const LOCAL_RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// Messages are taken from the queue's buffer for up to this many handler calls at a time.
+/// One `take` from the queue's buffer gets the messages for at most this many handler calls.
 const MAX_CALLS_PER_TAKE: usize = 32;
 /// If a handler blocks its thread for longer than this, each call gets its own task, so that all threads are used.
 /// After `SPAWN_PERIOD`, a call is run inline and measured again.
@@ -40,7 +40,8 @@ pub(super) async fn dispatch(queue: Arc<AssignedQueue>, handler: Arc<Handler>) {
     let mut calls_per_take = MAX_CALLS_PER_TAKE;
     loop {
         queue.wait_for_messages().await;
-        // A taken message counts as being with the application, so none stays taken while no handler is free.
+        // A message that was taken from the buffer counts as being processed. So wait for a free handler before taking
+        // any.
         let first_permit = handler.acquire_permit().await;
         let free_permits = iter::from_fn(|| handler.permits.clone().try_acquire_owned().ok());
         let mut taken = queue
@@ -80,11 +81,11 @@ pub(super) async fn dispatch(queue: Arc<AssignedQueue>, handler: Arc<Handler>) {
     }
 }
 
-/// Messages that were consumed and must still be counted and committed.
+/// Messages that were consumed, but are not yet counted in the statistics or marked as finished in the buffer.
 #[derive(Default)]
 struct FinishedMessages {
     offsets: Vec<i64>,
-    /// The sum of the messages' handler times. Each counts with the time of its whole batch.
+    /// The sum of the messages' handler times. A message's time is that of its whole batch.
     elapsed: Duration,
 }
 
@@ -152,7 +153,7 @@ async fn settle(
 ) {
     let membership = &queue.membership;
     let offset = delivery.queue_offset();
-    // Every failure has a retry delay level, so `None` means that the message was consumed.
+    // Every failed outcome has a delay level, so `None` means that the message was consumed.
     let Some(level) = outcome.send_back_level() else {
         membership
             .stats

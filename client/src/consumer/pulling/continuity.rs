@@ -1,8 +1,9 @@
-//! Detects that a broker's queue has diverged from what the consumer has read. After a wipe, a restore or a lossy
-//! failover, new messages reuse old offsets, and a consumer that kept its offset would skip them.
+//! Detects that a broker's queue has diverged from what the consumer has read. After a broker's data was erased or
+//! restored, or a failover has lost messages, new messages reuse old offsets, and a consumer that kept its offset would
+//! skip them.
 //!
-//! Each of these events closes the connection to the master, so the queue is checked once for each new connection. It
-//! has diverged if an offset that was already read now holds a message with a later store time.
+//! Each of these events closes the connection to the master, so the queue is checked once for each new connection. The
+//! queue has diverged if an offset that was already read now holds a message with a later store time.
 
 use minimq_protocol::Command;
 use minimq_protocol::body::MessageQueue;
@@ -119,8 +120,8 @@ impl Continuity {
     }
 
     /// For each checkpoint, searches for the first message stored after its time. If that message lies before the
-    /// checkpoint's offset, offsets were reused, and its offset is returned. The result is never below an earlier
-    /// checkpoint that was found to be valid.
+    /// checkpoint's offset, offsets were reused, and the message's offset is returned. The result is never below the
+    /// offset of a checkpoint that has passed this test.
     async fn find_divergence(
         &self,
         core: &Core,
@@ -138,8 +139,9 @@ impl Continuity {
                 .first_offset_since(queue, checkpoint.time_ms + 1, OFFSET_TIMEOUT)
                 .await?;
             if first_newer_offset < checkpoint.offset {
-                // Confirm with the actual store time: RocketMQ 4.x returns the nearest message, which may be older, and
-                // a broker's clock may have been set back.
+                // The search alone may mislead: RocketMQ 4.x returns the nearest message, which may be older, and a
+                // broker's clock may have been set back. So also check the store time of the last message before the
+                // checkpoint.
                 let stored_ms =
                     stored_ms_at(core, group, queue, master, checkpoint.offset - 1).await?;
                 if stored_ms.is_none_or(|stored_ms| stored_ms > checkpoint.time_ms) {

@@ -1,5 +1,5 @@
 //! The fetch loop of one queue: pulls messages, decompresses them and adds them to the queue's buffer
-//! (`DefaultMQPushConsumerImpl` of RocketMQ 4.9.8). It pauses at the buffer's limits and at the budget.
+//! (`DefaultMQPushConsumerImpl` of RocketMQ 4.9.8). It pauses while the buffer is full or the budget is used up.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -32,7 +32,7 @@ use crate::process_queue::ProcessQueue;
 const ERROR_BACKOFF: Duration = Duration::from_secs(1);
 const UNREACHABLE_BACKOFF: Duration = Duration::from_millis(250);
 /// A pull is *early* if it reaches the broker before the heartbeat that registers the subscription. This is the pause
-/// after one.
+/// after such a pull.
 const EARLY_PULL_BACKOFF: Duration = Duration::from_millis(50);
 /// After this many early pulls in a row, they are treated like other errors.
 const MAX_EARLY_PULLS: u32 = 10;
@@ -44,6 +44,7 @@ const BUDGET_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a pull keeps its budget reservation, so that a hung broker cannot starve the other queues.
 const RESERVATION_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// What the fetch loops of all queues share.
 #[derive(Default)]
 pub(super) struct SharedFetchState {
     pub(super) filter_servers: FilterServers,
@@ -60,7 +61,7 @@ pub(super) struct Fetcher {
     is_polled: bool,
     /// The id of the broker that the last answer suggested pulling from.
     suggested_broker: i64,
-    /// Budget reserved for the next pull, after a message of the last answer did not fit and was discarded. Without
+    /// Budget reserved for the next pull, because a message of the last answer did not fit and was discarded. Without
     /// reservations, all waiting queues would pull as soon as some budget is free, and most would have to discard their
     /// answers again.
     reservation: Option<MemoryCharge>,
@@ -122,9 +123,9 @@ impl Fetcher {
         }
     }
 
-    /// Whether the budget lets this queue buffer more, given that it already holds `held_bytes`. With other queues, it
-    /// may grow only while it holds less than the free budget. So a queue whose messages are not consumed cannot take
-    /// all of it.
+    /// Whether the budget lets this queue buffer more, given that it already holds `held_bytes`. If there are other
+    /// queues, this one may grow only while it holds fewer bytes than are free. So a queue whose messages are not
+    /// consumed cannot take the whole budget.
     fn may_grow_from(&self, held_bytes: usize) -> bool {
         let is_only_queue = self.shared.queue_count.load(Ordering::Relaxed) <= 1;
         self.queue.membership.budget.available() > if is_only_queue { 0 } else { held_bytes }
@@ -180,8 +181,8 @@ impl Fetcher {
                 Box::pin(self.dead_letter(record, error)).await?
             }
             Some(UnpackError::OverBudget { record_bytes }) => {
-                // The rest of the answer was discarded. Reserve room for its first record, which the next pull fetches
-                // again.
+                // The rest of the answer was discarded. Reserve room for the first discarded record, which the next
+                // pull fetches again.
                 self.slot.indicator.report_healthy();
                 sleep(settings.pull_pause).await;
                 self.wait_for_room().await;
@@ -244,8 +245,8 @@ impl Fetcher {
             resume_offset = record.queue_offset();
             if subscription.is_none_or(|subscription| subscription.matches_tag(record.tags())) {
                 let is_compressed = sys_flag::message::is_compressed(record.sys_flag());
-                // The first message needs free budget, unless room was reserved for it. Later ones need it only if
-                // compressed: uncompressed bodies share the answer's buffer, which is already in memory.
+                // The first message needs free budget, unless room was reserved for it. Later messages need budget only
+                // if they are compressed: uncompressed bodies share the answer's buffer, which is already in memory.
                 let needs_room = if messages.is_empty() {
                     reservation.is_none()
                 } else {
@@ -292,7 +293,7 @@ impl Fetcher {
     }
 
     /// Makes a message that cannot be decompressed a dead letter. In two cases it returns an error instead, which stops
-    /// the queue at the message: the consumer is of a kind that never dead-letters automatically, or the compression
+    /// the queue at the message. Either this kind of consumer never makes dead letters by itself, or the compression
     /// format is merely disabled in this build.
     async fn dead_letter(&self, record: MessageView, error: CompressionError) -> Result<()> {
         let Membership {

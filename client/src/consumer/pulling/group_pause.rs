@@ -1,5 +1,6 @@
 //! Holds back the buffered messages of a group that an operator has paused. A broker refuses the pulls of such a group,
-//! but a queue with a full buffer does not pull. So the consumer asks each broker whose messages it holds.
+//! but a queue with a full buffer does not pull, and would not notice. So the consumer regularly asks its brokers
+//! whether the group is paused.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,13 +21,13 @@ use crate::error::{Error, Result};
 use crate::process_queue::ProcessQueue;
 use crate::route::any_address;
 
-/// Also the time limit of a question, so that a hung broker does not delay the next question to the others.
+/// Also the time limit of each request, so that a hung broker does not delay the next check at the other brokers.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Never returns.
 pub(in crate::consumer) async fn follow_group_pause(assignment: Arc<Assignment>) {
     let membership = assignment.membership();
-    // The addresses of brokers that lack the request, as those of RocketMQ 4 do.
+    // The addresses of brokers that do not support the request, such as those of RocketMQ 4.
     let mut unable = BTreeSet::new();
     let mut next_check = Instant::now() + CHECK_INTERVAL;
     loop {
@@ -83,7 +84,7 @@ fn apply(assignment: &Assignment, slot: &QueueSlot, addr: &str, is_paused: bool)
     if is_paused {
         queue.set_group_paused(true);
         let group = &assignment.membership().group;
-        // The same problem as that of a queue whose pull is refused.
+        // Report the same problem as for a pull that the broker has refused.
         slot.indicator.report_failure(&Error::Refused {
             addr: addr.to_owned(),
             code: response::NO_PERMISSION,

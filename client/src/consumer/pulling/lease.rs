@@ -9,7 +9,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::error::Error;
 
-/// How long it usually takes at most for a queue's lock to pass from one group member to another.
+/// A queue's lock usually passes from one group member to another within this time.
 pub(super) const HANDOVER_TIME: Duration = Duration::from_secs(3);
 /// For how long after a renewal the consumer may commit and start ordered handlers.
 const VALID_FOR: Duration = Duration::from_secs(30);
@@ -35,7 +35,7 @@ pub(super) enum LockState {
 pub(super) enum LockHolder {
     /// The broker confirms that the holder is a live member of the group.
     Member,
-    /// The broker gives no information, so the holder may have crashed.
+    /// The broker does not say who holds the lock, so the holder may have crashed.
     Unknown,
 }
 
@@ -49,8 +49,8 @@ impl LockState {
             Self::Held { since, connection } => {
                 since.elapsed() < VALID_FOR && !connection.is_closed()
             }
-            // A concurrent consumer may proceed without the lock, for example if the broker grants none. It counts as
-            // the owner until another member is known to hold the lock.
+            // A concurrent consumer may proceed without the lock, for example if the broker grants no locks. The
+            // consumer counts as the owner until another member is known to hold the lock.
             other => !other.is_lost(),
         }
     }
@@ -106,8 +106,8 @@ impl Lease {
             state = timeout_at(since + EXPIRES_AFTER, lease.next_state())
                 .await
                 .unwrap_or(LockState::Lost);
-            // Check the previous renewal's age again: if the process was suspended, a late renewal may arrive before
-            // the timer fires, although the lock may have lapsed in between.
+            // Check the previous renewal's age again. After the process was suspended, a late renewal may arrive before
+            // the timer fires, although the lock may have expired in between.
             if since.elapsed() >= EXPIRES_AFTER {
                 return;
             }

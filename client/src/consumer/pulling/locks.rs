@@ -59,7 +59,7 @@ impl QueueLocks {
     }
 
     /// Releases a lock that an earlier process with this client id may have left. The broker would otherwise consider
-    /// it held by a live member.
+    /// the lock held by a live member.
     pub(super) fn release_stale(&self, queue: &MessageQueue) {
         let broker_locks = self.broker_locks(queue);
         let mut table = broker_locks.table.lock();
@@ -143,7 +143,7 @@ struct BrokerLocks {
 #[derive(Default)]
 struct LockTable {
     claimed: BTreeMap<MessageQueue, ClaimEntry>,
-    /// Released claims that await their unlock request. Dropping an entry lets `LockClaim::release` return.
+    /// Released claims whose unlock request has not been sent yet. Dropping an entry lets `LockClaim::release` return.
     released: Vec<ClaimEntry>,
     to_unlock: BTreeSet<MessageQueue>,
     unlock_due: Option<Instant>,
@@ -170,7 +170,7 @@ struct ClaimEntry {
 enum LockMode {
     OnlyIfFree,
     /// Also takes over the locks of clients that have left the group, since a crashed member never unlocks. Ordered
-    /// consumers wait for the expiry instead, because the holder may still be running.
+    /// consumers wait for the lock to expire instead, because the holder may still be running.
     AlsoFromFormerMembers,
 }
 
@@ -222,8 +222,8 @@ impl BrokerLocks {
         }
     }
 
-    /// A concurrent consumer takes a lock from a former member once it has waited for `HANDOVER_TIME`. A renewal never
-    /// takes a lock over.
+    /// A concurrent consumer that has waited for `HANDOVER_TIME` takes the lock from a former member. A renewal never
+    /// takes a lock from another client.
     fn lock_mode_of(&self, entry: &ClaimEntry) -> LockMode {
         let is_held = matches!(*entry.state.borrow(), LockState::Held { .. });
         if is_held
@@ -317,7 +317,7 @@ impl BrokerLocks {
     }
 
     /// An unlock that fails with a retryable error is repeated while the consumer runs, because a broker keeps its
-    /// locks across a restart, and the next owner waits for them.
+    /// locks across a restart, and the queue's next owner would wait for the lock.
     async fn send_due_unlocks(&self) {
         let Membership { core, stopping, .. } = &*self.membership;
         // `_released` lives until this function ends, so that `LockClaim::release` returns only after the attempt.
@@ -357,7 +357,8 @@ impl BrokerLocks {
                     .unlock_due
                     .get_or_insert(Instant::now() + RETRY_INTERVAL);
             }
-            // Done or given up. Keep only the queues that were added during the request.
+            // The unlock has succeeded, or will not be repeated. Keep only the queues that were added during the
+            // request.
             _ => table
                 .to_unlock
                 .retain(|queue| queues.binary_search(queue).is_err()),

@@ -29,7 +29,7 @@ const FILE_TIME_LAG_MS: i64 = 20;
 #[derive(Clone, Copy)]
 pub(super) struct OffsetEntry {
     pub(super) offset: i64,
-    /// An upper bound on the time at which the consumer reached `offset`, in ms since 1970.
+    /// The consumer reached `offset` no later than this time, in ms since 1970.
     pub(super) written_ms: i64,
 }
 
@@ -90,7 +90,7 @@ impl OffsetFile {
             // This may be a restart of a member whose instance name changes with each start.
             last_stopped_member_file(folder)?.unwrap_or(inherited)
         };
-        // The file has no timestamps, so its modification time bounds when the offsets were reached.
+        // The file has no timestamps, but its offsets were reached before it was last modified.
         let since_1970 = modified(&source).and_then(|time| time.duration_since(UNIX_EPOCH).ok());
         let written_ms =
             since_1970.map_or_else(now_ms, |time| time.as_millis() as i64 + FILE_TIME_LAG_MS);

@@ -53,7 +53,7 @@ impl OffsetStore {
         Ok(Self::File(file.await?))
     }
 
-    /// A failed lookup is an error, never `None`.
+    /// `None` means that no offset is stored. A failed lookup is an error.
     pub(super) async fn read(&self, queue: &MessageQueue) -> Result<Option<i64>> {
         match self {
             Self::Broker { core, group } => {

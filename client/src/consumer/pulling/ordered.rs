@@ -28,7 +28,7 @@ pub(super) async fn consume_in_order(queue: Arc<AssignedQueue>, handler: Arc<Han
         ..
     } = &*queue.membership;
     let mut stall_indicator = None;
-    // The outer `None` means that the queue is draining, the inner one that its lock is lost.
+    // The outer `None` means that the queue is draining. The inner `None` means that its lock is lost.
     while let Some(Some(permit)) = queue
         .draining
         .run_until_cancelled(wait_until_ready(&queue, &handler))

@@ -1,12 +1,14 @@
 //! The task that manages one assigned queue, `run_queue`: it locks the queue, reads its offset, consumes it, drains it,
-//! commits, and unlocks it. The next owner reads the offset only after it has the lock, so it does not get consumed
-//! messages again.
+//! commits, and unlocks it. The next owner reads the offset only after it has the lock, and so does not get the
+//! consumed messages again.
 //!
 //! Three cancellation tokens end the work step by step:
 //!
 //! 1. `slot.revoked`: a rebalance or a stop takes the queue away. This also cancels the next token.
-//! 2. `queue.draining`: fetching ends, and messages in progress get the drain time to finish. A seek begins here.
-//! 3. `queue.cancelled`: handlers that still run are cancelled. A lost lock skips the drain, and leads straight here.
+//! 2. `queue.draining`: fetching ends, and messages in progress get the drain time to finish. A seek begins with this
+//!    step.
+//! 3. `queue.cancelled`: handlers that still run are cancelled. If the lock is lost, this step follows at once, without
+//!    a drain.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,6 +36,7 @@ use crate::error::Error;
 
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
+/// What the tasks of all assigned queues share.
 pub(super) struct QueueRunner {
     pub(super) membership: Arc<Membership>,
     /// `None` if the consumer is polled.
@@ -43,7 +46,7 @@ pub(super) struct QueueRunner {
     /// `None` if the consumer does not share queues with its group.
     pub(super) locks: Option<QueueLocks>,
     pub(super) fetch_state: Arc<SharedFetchState>,
-    /// A latch that is cancelled when the consumer's start completes. Nothing is pulled before that.
+    /// Cancelled as a signal that the consumer's start is complete. Nothing is pulled before that.
     pub(super) started: CancellationToken,
     /// Notified when a queue was acquired or released.
     pub(super) changed: Notify,
@@ -55,9 +58,9 @@ pub(super) struct QueueRunner {
 pub(super) struct StageTrackers {
     /// The first attempt to acquire the queue. The consumer's start waits briefly for this.
     pub(super) acquiring: TaskTracker,
-    /// A stop waits for this before the consumer leaves its group.
+    /// The drain. A stopping consumer waits for it before leaving the group.
     pub(super) draining: TaskTracker,
-    /// The final commit and the unlock. A stop waits for this last.
+    /// The final commit and the unlock. A stopping consumer waits for these last of all.
     pub(super) handing_over: TaskTracker,
 }
 
@@ -159,7 +162,7 @@ impl QueueRunner {
                 queue: (*slot.queue).clone(),
             };
             let (error, max_wait) = match lease.next_state().await {
-                // A lock that is already lost again is handled by `consume`.
+                // If the lock was granted and is already lost again, `consume` handles that.
                 LockState::Held { .. } | LockState::Lost => return,
                 LockState::Requested => continue,
                 LockState::Refused(LockHolder::Member) => (locked(), Duration::MAX),
@@ -170,12 +173,12 @@ impl QueueRunner {
                         .max(RETRY_BACKOFF)
                         .saturating_add(HANDOVER_TIME),
                 ),
-                // Keep waiting: a master that does not answer would not return the offset either.
+                // Keep waiting: a master that does not answer would not return the start offset either.
                 LockState::Unavailable(error @ Error::Call(_)) => (error, Duration::MAX),
                 LockState::Unavailable(error) => (error, HANDOVER_TIME),
             };
             let is_held_by_other = matches!(error, Error::QueueLocked { .. });
-            // Another member's lock is normal during a handover, and is reported only if it lasts longer.
+            // During a handover it is normal that another member holds the lock. Report it only after `HANDOVER_TIME`.
             if !is_held_by_other || started.elapsed() >= HANDOVER_TIME {
                 slot.indicator.report_failure(&error);
             }
@@ -227,7 +230,8 @@ impl QueueRunner {
                 break end;
             };
             finalize_commits(&queue, Ok(())).await;
-            // Handlers that block their threads must not overlap with those of the new offset.
+            // Wait for handlers that block their threads, so that they do not overlap with the handlers that start at
+            // the new offset.
             slot.revoked.run_until_cancelled(queue.tasks.wait()).await;
             let continuity = Continuity::from_now(&self.membership.core, &slot.queue, offset);
             let reopened = self.open(
@@ -272,7 +276,7 @@ impl QueueRunner {
         let Membership {
             group, settings, ..
         } = &*self.membership;
-        // Ordered handlers must end before the lock can expire. Concurrent ones run until it is known to be lost.
+        // Ordered handlers must end before the lock can expire. Concurrent ones run until the lock is known to be lost.
         let lock_lost = async {
             match &queue.lease {
                 Some(lease) if settings.is_ordered => lease.wait_until_expired().await,
@@ -343,8 +347,9 @@ impl QueueRunner {
         let Membership {
             settings, stopping, ..
         } = &*self.membership;
-        // The limit is normally the drain time. But if a rebalance has revoked the queue and the application has set no
-        // drain time, handlers first get their whole timeout. That extra wait ends as soon as the consumer stops.
+        // The limit for draining is normally the drain time. But if a rebalance has revoked the queue and the
+        // application has set no drain time, handlers first get their whole timeout. That extra wait ends as soon as
+        // the consumer stops.
         let lets_handlers_finish =
             settings.drain.is_none() && self.handler.is_some() && slot.revoked.is_cancelled();
         if lets_handlers_finish {
@@ -356,8 +361,8 @@ impl QueueRunner {
     }
 
     /// Waits for the queue's tasks, which include its handlers. In a polled consumer, a rebalance also waits until the
-    /// application has finished the messages that it holds. A seek or a stop does not, because the task that holds them
-    /// is usually the one that called `seek` or `stop`.
+    /// application has finished the messages that it holds. A seek or a stop does not, because those messages are
+    /// usually held by the very task that is waiting in `seek` or `stop`.
     async fn drain(&self, queue: &AssignedQueue) {
         queue.tasks.wait().await;
         let finished = async {

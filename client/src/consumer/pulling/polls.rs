@@ -1,10 +1,10 @@
 //! Implements `PullConsumer::poll`. A polled batch stays *unfinished* until it is marked as consumed, which lets its
-//! offsets be committed. `commit` does that, and with automatic commit so do the next `poll` and `shutdown`.
+//! offsets be committed. `commit` marks it. With automatic commit, so do the next `poll` and `shutdown`.
 //!
 //! The application may clone the consumer; each clone has a `Poller`, and all share one `PollState`. Batches are
 //! tracked for each clone, so that one worker's poll does not finish the messages that another is still processing.
 //!
-//! A clone that is dropped with unfinished batches can mean two things:
+//! A clone may be dropped with unfinished batches for two reasons:
 //!
 //! * Its worker has failed or was cancelled. The batches must be redelivered.
 //! * The program makes a temporary clone for each call, as in `consumer.clone().poll(..)`, and is about to process the
@@ -77,7 +77,7 @@ impl PollState {
     }
 }
 
-/// The polling identity of one `PullConsumer` clone. A new clone starts without messages.
+/// Tracks the polls of one `PullConsumer` clone. A new clone starts without messages.
 pub(in crate::consumer) struct Poller {
     pub(in crate::consumer) polls: Arc<PollState>,
     id: u64,
@@ -91,8 +91,8 @@ impl Poller {
         }
     }
 
-    /// Adopts any orphans if this poller was created after their drop, and redelivers them otherwise. Call this before
-    /// each poll and its automatic commit.
+    /// Adopts any orphans if this poller was created after their clone was dropped. Otherwise redelivers them. Call
+    /// this before each poll and its automatic commit.
     pub(in crate::consumer) fn begin_poll(&self) {
         let mut unfinished = self.polls.unfinished.lock();
         let own_batches = unfinished.entry(self.id).or_default();
@@ -132,8 +132,9 @@ impl Poller {
         batches.into_iter().flatten().for_each(finish);
     }
 
-    /// A clone that has never polled is taken for a control handle, and finishes the messages of all others instead,
-    /// provided that at most `max_others` live clones have polled. `commit` sets no limit, and `shutdown` passes 1.
+    /// Finishes this clone's messages. A clone that has never polled presumably only controls the consumer, so it
+    /// finishes the messages of the other clones. It does so only if at most `max_others` live clones have polled.
+    /// `commit` sets no limit, and `shutdown` passes 1.
     pub(in crate::consumer) fn finish_own_or_others(&self, max_others: usize) {
         self.finish_own();
         let mut unfinished = self.polls.unfinished.lock();
@@ -170,9 +171,9 @@ impl Drop for Poller {
         if polls.assignment.membership().stopping.is_cancelled() {
             return;
         }
-        // Nothing says directly why a clone is dropped, so it counts as temporary only if all signs agree: no other
-        // live clone has polled (unlike in a pool of workers), there is no panic, and the application still holds all
-        // messages of the last poll (they have outlived the clone).
+        // The reason for the drop is unknown, so the clone counts as temporary only if three signs agree. No other live
+        // clone has polled, as it would have in a pool of workers. The thread is not panicking. And the application
+        // still holds all messages of the last poll.
         if unfinished.is_empty()
             && !std::thread::panicking()
             && last.messages.iter().all(Delivery::has_clone)

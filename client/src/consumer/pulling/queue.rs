@@ -6,7 +6,7 @@
 //! passes an unfinished message.
 //!
 //! When the drain is over, the queue's task calls `close`. A seek takes the same path: `request_seek` starts the drain,
-//! `close` returns the requested offset, and the task creates a new `AssignedQueue` there.
+//! `close` returns the requested offset, and the task creates a new `AssignedQueue` at that offset.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -44,6 +44,7 @@ pub(super) enum Phase {
 struct State {
     phase: Phase,
     messages: ProcessQueue<Delivery>,
+    /// The buffer's share of the budget.
     charge: MemoryCharge,
 }
 
@@ -145,7 +146,7 @@ impl AssignedQueue {
         self.with_buffer(|messages| messages.len() > messages.waiting_count())
     }
 
-    /// The next pull starts at `next`.
+    /// Adds pulled messages to the buffer. The next pull starts at offset `next`.
     pub(super) fn put(&self, messages: Vec<Delivery>, next: i64) {
         let state = &mut *self.state.lock();
         if state.phase != Phase::Open {
@@ -253,10 +254,11 @@ impl AssignedQueue {
         is_open
     }
 
-    /// Continues at offset `to`, because the broker's queue has changed. `min_offset` is that of the broker's oldest
-    /// message.
+    /// Continues at offset `to`, because the broker's queue has changed. `min_offset` is the offset of the broker's
+    /// oldest message.
     ///
-    /// - Forwards over messages that the broker has deleted: only the next pull offset changes, and the buffer is kept.
+    /// - A move forwards over messages that the broker has deleted changes only the next pull offset. The buffer is
+    ///   kept.
     /// - Any other move is a seek, which discards the buffer. A backward seek therefore goes back at least to the first
     ///   unfinished message, so that no discarded message is skipped.
     ///
@@ -285,8 +287,8 @@ impl AssignedQueue {
         });
     }
 
-    /// Whether the master's queue still matches what was read. If it has diverged, rewinds to that point and returns
-    /// false.
+    /// Whether the master's queue still matches what was read. If it has diverged, rewinds to the offset of the
+    /// divergence and returns false.
     pub(super) async fn verify_continuity(&self, master: &str) -> Result<bool> {
         let Membership { core, group, .. } = &*self.membership;
         let divergence_offset = self

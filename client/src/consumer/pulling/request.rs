@@ -2,7 +2,7 @@
 //! WebAssembly filter, and otherwise to the master or a slave.
 //!
 //! If the liveness monitor finds the server unresponsive and the route has an alternative, the pull ends with
-//! `TryAgain`, and the next one goes there.
+//! `TryAgain`, and the next pull goes to the alternative.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,7 +40,7 @@ pub(super) enum PullOutcome {
 
 pub(super) struct Pull<'a> {
     pub(super) queue: &'a AssignedQueue,
-    /// Assigned queues without a subscription get all messages.
+    /// `None` for a manually assigned queue without a subscription, from which all messages are pulled.
     pub(super) subscription: Option<&'a Arc<Subscription>>,
     /// The id of the master or slave that the last answer suggested pulling from.
     pub(super) broker_id: i64,
@@ -87,9 +87,8 @@ impl Pull<'_> {
             // `call` monitors only the filter server, which may still answer probes while the broker behind it hangs.
             // So monitor the broker too. `broker_watch` only tells the monitor what to watch; no second pull is sent.
             //
-            // If a poll has a hold time, the monitor reports the queue as healthy once a probe succeeds, since the
-            // poll's own answer may take long. But a live broker does not show that the filter server has accepted this
-            // pull. A hold time of zero turns that shortcut off.
+            // Set the hold time to zero, so that a successful probe of the broker does not mark the queue as healthy. A
+            // live broker does not show that the filter server has accepted this pull.
             let broker_watch = LongPoll {
                 hold: Duration::ZERO,
                 ..self.long_poll(broker.addr)
@@ -143,14 +142,15 @@ impl Pull<'_> {
         let subscription = self.subscription.map(Arc::as_ref);
         let has_uploaded_filter = self.has_uploaded_filter();
         let committable = self.queue.committable();
-        // A consumer with a handler piggybacks its commit on pulls from the master, while it owns the queue. It never
+        // While a consumer with a handler owns the queue, its pulls from the master also commit the offset. It never
         // does so through a filter server: that commit might arrive after a newer one that was sent directly.
         let commit = !self.is_polled
             && !broker.is_slave
             && !has_uploaded_filter
             && committable > 0
             && self.queue.lease.as_ref().is_some_and(Lease::is_owner);
-        // A polled consumer sends its filter with each pull. Otherwise the server uses the filter registered earlier.
+        // A polled consumer sends its filter with each pull. For other consumers, and for a WebAssembly filter, the
+        // server uses the filter registered earlier.
         let send_expression = self.is_polled && !has_uploaded_filter;
         let header = PullMessageRequest {
             consumer_group: group,

@@ -1,6 +1,6 @@
 //! Arranges the retry or dead-lettering of messages that a consumer has failed to process (`DefaultMQPushConsumerImpl`
 //! of RocketMQ 4.9.8). There are two ways. A *send-back* request asks the broker to requeue its stored record.
-//! Otherwise the client sends a *copy* to the group's retry topic.
+//! Alternatively, the client sends a *copy* to the group's retry topic.
 
 use std::time::Duration;
 
@@ -44,7 +44,8 @@ impl<'a> SendBack<'a> {
     /// from the number of failures. Level −1 makes the message a dead letter.
     pub(super) async fn retry_at_level(&self, delivery: &Delivery, level: i32) -> Result<()> {
         let Err(error) = self.request_send_back(delivery, level).await else {
-            // The broker's answer does not say what it has done, but this is its rule.
+            // The broker's answer does not say whether the message has become a dead letter, so apply the broker's own
+            // rule.
             if level < 0 || delivery.record().reconsume_times() >= self.max_retries {
                 self.membership.report_dead_letter(delivery);
             }
@@ -67,7 +68,7 @@ impl<'a> SendBack<'a> {
     }
 
     /// The broker's record does not count retries made within this process. So if there were any, this sends a copy
-    /// with the true count, and falls back to a send-back only if that fails.
+    /// with the true count, and falls back to a send-back only if sending the copy fails.
     pub(super) async fn dead_letter(&self, delivery: &Delivery) -> Result<()> {
         if delivery.local_retries > 0 && self.send_dead_letter(delivery).await.is_ok() {
             return Ok(());
@@ -117,7 +118,7 @@ impl<'a> SendBack<'a> {
         self.send_copy(delivery, limit, Some(delay_property)).await
     }
 
-    /// Sends a copy with a limit that it has already reached, which makes it a dead letter.
+    /// Sends a copy whose retry limit is already reached, so that the broker makes it a dead letter.
     async fn send_dead_letter(&self, delivery: &Delivery) -> Result<()> {
         self.send_copy(delivery, delivery.attempts(), None).await?;
         self.membership.report_dead_letter(delivery);

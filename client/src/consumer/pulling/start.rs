@@ -1,8 +1,8 @@
 //! Determines the offset at which a consumer starts in a queue (`RebalancePushImpl` of RocketMQ 4.9.8).
 //!
 //! A consumer normally starts at the group's stored offset. Without one it uses the queue's *fallback*, which follows
-//! from `StartFrom`. A rebalance may assign a queue long after the subscription, and starting at the queue's end then
-//! would skip the messages sent in between. So there are three steps:
+//! from `StartFrom`. A rebalance may assign a queue long after the subscription, and starting at the queue's end at
+//! that time would skip the messages sent in between. So there are three steps:
 //!
 //! 1. At subscription, `record_fallbacks_once` records each queue's fallback, such as its current end.
 //! 2. Once the group is registered, `commit_end_offsets` stores those ends, so that other members start there too.
@@ -29,10 +29,10 @@ use crate::core::Core;
 use crate::error::Result;
 use crate::queue_offsets::OffsetSource;
 
-/// This limits how long an unresponsive broker delays consumption from the other brokers.
+/// Limits how long an unresponsive broker can delay consumption from the other brokers.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
-/// If a queue's end offset is unavailable, the consumer starts at the subscription time minus this margin for a slow
-/// broker clock.
+/// If a queue's end offset is unavailable, the consumer starts this long before the time of its subscription. The
+/// margin allows for a broker whose clock is slow.
 const CLOCK_MARGIN_MS: i64 = 60_000;
 
 #[derive(Clone, Copy)]
@@ -50,6 +50,7 @@ impl StartOffset {
     }
 }
 
+/// Where to start in a queue without a stored offset. Times are in ms since 1970.
 #[derive(Clone, Copy)]
 enum Fallback {
     Offset(i64),
@@ -93,8 +94,8 @@ impl StartOffsets {
         let has_local_offsets =
             matches!(&self.store, OffsetStore::File(file) if file.has_topic(topic));
         // Record no fallbacks, so that queues without an offset are read from the beginning. That is right for the
-        // retry topic, whose messages must all be consumed, and for a topic that this broadcasting consumer (which
-        // keeps its offsets in a file) has read before.
+        // retry topic, whose messages must all be consumed, and for a topic that a broadcasting consumer has read
+        // before, as its offset file shows.
         if has_local_offsets || topic.starts_with(name::RETRY_PREFIX) {
             return;
         }
@@ -144,7 +145,7 @@ impl StartOffsets {
     /// Also discards the queue's fallback, which applies only once.
     pub(super) async fn resolve(&self, queue: &MessageQueue) -> Result<StartOffset> {
         // Fetch the route and record the fallbacks, in case the application has assigned a queue of a new topic. Record
-        // even if the lookup fails, so that a topic that appears later is read from its beginning.
+        // them even if the route lookup fails, so that a topic that appears later is read from its beginning.
         let route = self.membership.core.route(&queue.topic).await;
         self.record_fallbacks_once(&queue.topic).await;
         route?;
@@ -156,8 +157,8 @@ impl StartOffsets {
     /// Commits the recorded end offsets of the queues in which the group has no offset. Otherwise a member that
     /// subscribes later could be assigned such a queue, start at a later end, and skip messages.
     ///
-    /// Does nothing unless all fallbacks are end offsets. If a lookup has failed, that avoids waiting for the same
-    /// broker again. Each queue's offset is then committed when the queue is assigned.
+    /// Does nothing if any fallback is a time. It may be one because the lookup of an end offset has failed, and a
+    /// commit would wait for the same broker again. Each queue's offset is then committed when the queue is assigned.
     pub(super) async fn commit_end_offsets(&self, topic: &str) {
         let fallbacks = self.fallbacks_of(topic);
         if !fallbacks
@@ -238,9 +239,10 @@ impl StartOffsets {
 }
 
 /// A group may lack an offset in a queue because the group is new, or because the queue's broker was added later. In
-/// the second case it must not skip the queue's messages. Returns true for that case: the group has offsets at another
-/// broker, and this queue's messages begin after the last one consumed there. The offsets alone prove nothing, since
-/// another member of a new group may have just stored them.
+/// the second case the group must not skip the queue's messages, and this function returns true. It recognises the case
+/// by two facts: the group has offsets at another broker, and this queue's messages begin after the last message
+/// consumed there. The first fact alone proves nothing, since another member of a new group may have just stored those
+/// offsets.
 async fn is_at_added_broker(core: &Arc<Core>, group: &str, queue: &MessageQueue) -> bool {
     let Ok(route) = core.route(&queue.topic).await else {
         return false;
@@ -264,8 +266,8 @@ async fn is_at_added_broker(core: &Arc<Core>, group: &str, queue: &MessageQueue)
                 .await
                 .ok()?
                 .filter(|offset| *offset > 0)?;
-            // Look up the time of that last consumed message in our queue. If the result is the queue's first offset,
-            // the queue is taken to have begun after it.
+            // Search our queue for the time of that last consumed message. If the search returns the queue's first
+            // offset, assume that the queue began after that message.
             let nearest_offset = core
                 .offset_at(
                     OffsetSource::Master,

@@ -1,5 +1,5 @@
 //! The dispatch loop of a push consumer in receive mode. It requests as many messages as there are free handlers, and
-//! settles each by its handler's outcome.
+//! settles each message according to its handler's outcome.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -93,7 +93,7 @@ async fn handle(
     }
 }
 
-/// If settling fails for good, the message will be redelivered, which is reported as a lost commit.
+/// If settling fails for good, the message will be redelivered. The failure is reported as a lost commit.
 async fn settle(membership: &Membership, message: &Taken, outcome: Outcome) {
     loop {
         let settled = match outcome {

@@ -1,8 +1,8 @@
-//! Fetches a consumer's messages from all its sources, each of which has at most one request in flight.
+//! Fetches a consumer's messages from all its sources. Each source has at most one request in flight.
 //!
 //! `receive` starts a long poll at every source, and returns with the first messages that arrive. The other polls keep
-//! running, and may bring messages for which no call is waiting. The broker hides those from the whole group for their
-//! invisible time. So they are buffered only briefly for the next call, and then given back.
+//! running, and may bring messages for which no call is waiting. The broker hides such messages from the whole group
+//! for their invisible time. So they are buffered only briefly for the next call, and then given back.
 //!
 //! The consumer uses its `Inbox` in this order:
 //!
@@ -41,8 +41,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 /// A message is buffered for its invisible time divided by this number, and at most for `MAX_BUFFER_TIME`.
 const BUFFER_TIME_DIVISOR: u32 = 20;
 const MAX_BUFFER_TIME: Duration = Duration::from_millis(100);
-/// A source that always answers after another one could have its messages given back every time, and starve. So after
-/// its messages were given back, a later `receive` polls it first, and waits up to this long before polling the others.
+/// A source that always answers after another one could have its messages given back every time, and starve. So such a
+/// source gets a *head start*: a later `receive` polls it first, and waits up to this long before polling the others.
 const HEAD_START: Duration = Duration::from_millis(100);
 
 pub(in crate::consumer) struct Inbox {
@@ -60,7 +60,7 @@ struct State {
     topics: BTreeSet<String>,
     sources: BTreeMap<SourceKey, SourceEntry>,
     messages: VecDeque<BufferedMessage>,
-    /// The sources that are owed a head start.
+    /// The sources whose messages were given back, and which are therefore owed a head start.
     given_back_to: VecDeque<SourceKey>,
 }
 
@@ -119,8 +119,9 @@ impl Inbox {
     /// Waits, for up to `ANSWER_TIMEOUT`, until every source has been tried once. That first request makes the broker
     /// store a new group's start offsets.
     ///
-    /// The application may begin to send when this returns, and a queue end that is looked up later would skip those
-    /// messages. So if a broker has not answered in time, a new group reads its queues from the beginning.
+    /// The application may begin to send when this returns. If a queue's end were looked up after that, the group would
+    /// skip those messages. So if a broker has not answered in time, a new group reads that broker's queues from the
+    /// beginning.
     pub(in crate::consumer) async fn wait_for_start_offsets(&self) {
         let all_tried = self.membership().health.wait_until_all_tried();
         if timeout(ANSWER_TIMEOUT, all_tried).await.is_ok() {
@@ -203,8 +204,8 @@ impl Inbox {
                     last_fetch: None,
                     error: None,
                 });
-                // Test a new or failing source with a request for no messages, which also fixes a new group's start
-                // offsets.
+                // Test a new or failing source with a request for no messages, which also makes the broker store a new
+                // group's start offsets.
                 if !entry.source.health.is_healthy() {
                     self.fetch_if_idle(&mut entry, FetchKind::BeginOnly);
                 }
@@ -255,9 +256,9 @@ impl Inbox {
                 {
                     self.fetch_if_idle(entry, FetchKind::Messages { max, until });
                 }
-                // Past the deadline, the answers to polls that have just ended may still be on their way, as they are
-                // with a `wait` of zero. Wait for those, but not for polls that a broker may hold longer. `None` ends
-                // the call.
+                // After the deadline, the answers to polls that have just ended may still be on their way. With a
+                // `wait` of zero, they always are. Wait for those answers, but not for polls that a broker may hold
+                // longer. `None` ends the call.
                 if now < deadline {
                     Some(deadline)
                 } else {
@@ -275,7 +276,7 @@ impl Inbox {
 
     fn take_buffered(&self, state: &mut State, max: usize, now: Instant) -> Vec<Taken> {
         // Skip messages whose invisible time has expired. They are normally given back long before that, but the
-        // application may have blocked the thread of the task that does so.
+        // application may have blocked the thread on which `give_back_later` runs.
         let is_stale = |buffered: &BufferedMessage| {
             !self.receiving.auto_renew
                 && now > buffered.arrived_at + self.receiving.invisible_time.max(MAX_BUFFER_TIME)
@@ -372,8 +373,8 @@ impl Inbox {
         let Membership { core, stopping, .. } = self.membership();
         let topic = &source.key.topic;
         source.health.report_failure(&error);
-        // Errors of the retry topic do not fail the call: it holds only retries left from pull mode, and replayed dead
-        // letters.
+        // Errors of the retry topic do not fail the call: that topic holds only retries left from pull mode, and
+        // replayed dead letters.
         let fails_call = !is_transient(&error) && !topic.starts_with(name::RETRY_PREFIX);
         self.update(source, |entry| {
             entry.activity = Activity::BackingOff;
@@ -401,7 +402,7 @@ impl Inbox {
         self.state_changed.notify_waiters();
     }
 
-    /// Gives back the messages that had arrived by this time, unless a call takes them soon.
+    /// Gives back the messages that had arrived by the time `arrived`, unless a `receive` takes them soon.
     async fn give_back_later(&self, arrived: Instant) {
         let buffer_time = (self.receiving.invisible_time / BUFFER_TIME_DIVISOR)
             .clamp(MIN_PERIOD, MAX_BUFFER_TIME);
@@ -443,15 +444,15 @@ impl Inbox {
             .await
     }
 
-    /// The lag of the whole group. `None` unless every broker has reported its share.
+    /// The lag of the whole group. `None` unless every broker has reported its part of the lag.
     pub(in crate::consumer) async fn lag(&self) -> Option<u64> {
         let Membership { core, group, .. } = self.membership();
         let queues = crate::Admin::new(core.clone())
             .received_queues(group)
             .await
             .ok()?;
-        // A problem may mean that a broker is missing from the sum. These two kinds do not, because the broker still
-        // answers.
+        // A problem may mean that a broker is missing from the sum. These two kinds of error do not, because the broker
+        // still answers.
         let hides_lag =
             |error: &Error| !matches!(error, Error::ReceiveLimit { .. } | Error::Stalled { .. });
         let status = self.membership().status();
@@ -505,8 +506,8 @@ impl Inbox {
     }
 }
 
-/// The latest deadline of the unanswered requests whose long-poll time has ended. `None` if there are no such requests,
-/// or all are overdue.
+/// When the last answer is due, among the unanswered requests whose hold time has ended. `None` if there are no such
+/// requests, or all are overdue.
 fn last_answer_due(state: &State, now: Instant) -> Option<Instant> {
     let due = state
         .sources

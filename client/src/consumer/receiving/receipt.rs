@@ -28,7 +28,7 @@ use crate::timers::ms_text;
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 
-/// The field order makes receipts that fit into one `BatchAck` sort next to each other.
+/// The fields are ordered so that sorting brings together the receipts that fit into one `BatchAck`.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Receipt {
     pub(super) queue: Arc<MessageQueue>,
@@ -60,11 +60,12 @@ pub(super) enum VisibilityChange {
     GiveBack,
 }
 
+/// Sends the requests that settle messages. Every `Taken` of a consumer shares it.
 pub(super) struct Settler {
     pub(super) membership: Arc<Membership>,
     /// How many received messages this consumer or the application still holds.
     pub(super) held: AtomicUsize,
-    /// These messages are tracked to detect stalled queues.
+    /// The messages that are not settled yet, tracked to detect stalled queues.
     pub(super) unsettled: Mutex<UnsettledMessages>,
     /// Cancelled when a stopping consumer has finished waiting for its handlers. From then on no request is retried,
     /// and no handler runs.
@@ -124,7 +125,7 @@ impl Settler {
             .try_for_each(|result| effects.track(result))
     }
 
-    /// A retry or a rejection needs the `delivery`, because it may make a dead letter.
+    /// Pass `delivery` for a retry or a rejection, because the message may become a dead letter.
     pub(super) async fn change(
         &self,
         receipt: &Receipt,
@@ -253,8 +254,8 @@ impl Settler {
     }
 }
 
-/// Whether the answer to a `VisibilityChange` lacks the delivery time of a new receipt, because the message will not
-/// come again.
+/// Whether the answer to a `VisibilityChange` shows that the message will not come again. The broker then issues no new
+/// receipt, so `pop_time` is 0.
 fn has_ended_message(answer: &Command) -> bool {
     answer
         .header()

@@ -2,7 +2,8 @@
 //!
 //! With `StartFrom::End`, a new group skips old messages, but must get all that are sent after the consumer has
 //! started. So the first `fetch` looks up the queues' end offsets and passes them to the broker. If that lookup fails
-//! or comes too late, a new group reads from the beginning instead, since later ends could lie past such messages.
+//! or comes too late, a new group reads from the beginning instead, since an end offset that is looked up later could
+//! skip such messages.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -60,8 +61,8 @@ pub(super) struct MessageSource {
     /// Whether a new group may still start at the queues' ends. Cleared by the first lookup of the ends, or by
     /// `cancel_start_at_end`.
     begins_at_end: AtomicBool,
-    /// The attempt id of a request that got no answer. The next request reuses the id, and so gets the messages of the
-    /// lost answer.
+    /// The id of a request that got no answer. The next request reuses the id, so that the broker sends the messages of
+    /// the lost answer again.
     unanswered_attempt_id: Mutex<Option<String>>,
 }
 
@@ -138,7 +139,7 @@ impl MessageSource {
     }
 
     /// Stopping the consumer does not cancel the request, because the messages of a discarded answer would stay hidden.
-    /// Instead, the broker ends it when this member leaves the group.
+    /// Instead, the broker ends the request when this member leaves the group.
     pub(super) async fn fetch(&self, kind: FetchKind) -> Result<FetchedMessages> {
         let membership = &*self.settler.membership;
         let Membership { core, stopping, .. } = membership;
