@@ -38,8 +38,7 @@ pub(crate) struct Locking {
 }
 
 impl Locking {
-    /// Acquires or renews locks. Returns the change whose durability to await, and the requested queues that the client
-    /// now holds.
+    /// Acquires or renews locks. Returns the pending change, and the requested queues that the client now holds.
     pub(crate) fn lock(
         &self,
         mut body: LockBatchBody,
@@ -72,8 +71,8 @@ impl Locking {
             at_ms,
         }))?;
         let granted = self.locks.renew(group, client, body.mq_set, at_ms);
-        // `renew` pairs each queue with whether nobody holds it. Such a queue was left out above because of the limit,
-        // and is not granted.
+        // `renew` returns each queue with a flag that is true if nobody holds it. Such a queue was left out above
+        // because of the limit, and is not granted.
         let granted = granted.into_iter().filter(|(_, is_free)| !is_free);
         let granted: Vec<_> = granted.map(|(queue, _)| queue).collect();
         if let Some(refusal) = refusal {
@@ -144,7 +143,8 @@ impl Locking {
         Ok(durability.for_change_ending_at(writer.locks_end()))
     }
 
-    /// On a master: frees the queues whose locks have expired. If that fails, they can be taken over all the same.
+    /// On a master: frees the queues whose locks have expired. If the write fails, the expired locks can still be taken
+    /// over.
     pub(crate) fn free_expired_locks(&self) {
         if let Ok(mut writer) = self.log.writer() {
             let expired = self.locks.expired(self.clock.now_ms()).into_iter();

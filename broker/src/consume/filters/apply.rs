@@ -1,5 +1,5 @@
 //! Applies deployed filters to messages before a group gets them, and reports the health problems of filters. If a
-//! filter fails on a message, the attachment's error policy decides.
+//! filter fails on a message, the attachment's error policy decides what becomes of the message.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -49,9 +49,9 @@ impl From<NoVerdict> for Refusal {
     }
 }
 
-/// The topic whose attachment decides whether a group gets a message. Returns `None` for a retry or a replayed dead
-/// letter that a handler of the group has already received. The handler may have done half of its work, so no filter
-/// may drop that message.
+/// The *deciding topic* of a message: the topic whose attachment decides whether the group gets it. Returns `None` for
+/// a retry or a replayed dead letter that a handler of the group has already received. The handler may have done half
+/// of its work, so no filter may drop that message.
 fn deciding_topic<'m>(group: &str, message: &'m MessageView) -> Option<&'m str> {
     let topic = message.topic();
     if !topic.starts_with(name::RETRY_PREFIX) {
@@ -63,7 +63,7 @@ fn deciding_topic<'m>(group: &str, message: &'m MessageView) -> Option<&'m str> 
         .and_then(|attempt| attempt.parse().ok());
     // A message in a retry topic is still filtered in two cases, in which no handler of this group has seen it:
     // - The filter failed on it, it became a dead letter, and it was replayed. `FILTER_FAILED_AT` holds its retry count
-    //   at that failure, so an equal count means that it has not been delivered since.
+    //   at that failure, so if the count is unchanged, it has not been delivered since.
     // - It is in the retry topic of another group.
     let is_unseen_by_group = retries_at_filter_failure == Some(message.reconsume_times())
         || topic != name::retry_topic(group);
@@ -99,8 +99,8 @@ impl Filters {
             || self.deployed.has_attachment_for(group) && is_filtered()
     }
 
-    /// How many messages to read so that about `requested` of them pass the filter, judging by its last call. This
-    /// saves round trips to the filter server.
+    /// How many messages to read so that about `requested` of them pass the filter, judging by the filter's last batch.
+    /// This saves round trips to the filter server.
     pub(crate) fn count_to_read(&self, group: &str, topic: &str, requested: usize) -> usize {
         let Some(attached) = self.deployed.attached(group, topic) else {
             return requested;
@@ -112,8 +112,8 @@ impl Filters {
             .max(requested)
     }
 
-    /// Returns verdicts for a prefix of `messages`, usually until `max_kept` are kept. The result is empty only if the
-    /// deadline passes before the first verdict.
+    /// Returns verdicts for a prefix of `messages`, which usually ends once `max_kept` messages are kept. The result is
+    /// empty only if the deadline passes before the first verdict.
     pub(crate) async fn apply(
         self: &Arc<Self>,
         group: &str,
@@ -284,8 +284,8 @@ impl Filters {
         Ok(())
     }
 
-    /// Returns the verdict for a message on which the filter has failed. `cause` is the filter's error, and `why` adds
-    /// the message's position to it.
+    /// Returns the verdict for a message on which the filter has failed. `cause` is the filter's error, and `why` is
+    /// that error with the message's position.
     async fn apply_error_policy(
         &self,
         attached: &ActiveAttachment,
@@ -376,7 +376,8 @@ impl Filters {
         }
     }
 
-    /// Stores a message as a dead letter, and waits until that is durable, before the group moves past the message.
+    /// Stores a message as a dead letter, and waits until the letter is durable. Only then may the group move past the
+    /// message.
     async fn dead_letter(
         &self,
         attached: &ActiveAttachment,
@@ -416,8 +417,8 @@ impl Filters {
             .or_else(|| self.missing_server_problem())
     }
 
-    /// One warning for each filter expression that mismatches most of the messages that it evaluates, for example
-    /// because they lack a field that it refers to.
+    /// One warning for each filter expression that does not fit most of the messages it evaluates, for example because
+    /// they lack one of its fields.
     pub(crate) fn mismatch_warnings(&self) -> Vec<String> {
         // A slave evaluates no messages, so mismatch counts from its time as master would never be cleared.
         if self.config.get().is_slave() {

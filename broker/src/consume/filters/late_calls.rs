@@ -17,7 +17,7 @@ const VERDICT_LIFETIME: Duration = Duration::from_secs(60);
 /// How long a failed call is kept. Short, because the filter server may soon be back.
 const ERROR_LIFETIME: Duration = Duration::from_secs(1);
 
-/// The outcome of a call, after the filter's error policy has decided on the messages for which the filter failed.
+/// The outcome of a call, with the error policy already applied to the filter's failures.
 #[derive(Clone)]
 pub(super) struct CallOutcome {
     /// Whether to deliver each message, for a prefix of the batch.
@@ -76,8 +76,8 @@ impl LateCalls {
         if let Some((call, common_prefix)) = self.find(key, messages) {
             let mut outcome = timeout_at(deadline, call).await.ok()?;
             self.0.lock().remove(&key);
-            // The late call's batch may differ from this one after the common prefix. If it has verdicts for the whole
-            // prefix, keep just those. Its error, if any, then concerns a message that this request does not share.
+            // The late call's batch may differ from this one after the common prefix. If the call has verdicts for the
+            // whole prefix, keep just those. Any error of the call then concerns a message outside this request.
             if outcome.verdicts.len() >= common_prefix {
                 outcome.verdicts.truncate(common_prefix);
                 outcome.error = None;

@@ -201,8 +201,8 @@ impl Filters {
         Ok(durability.for_change_ending_at(writer.end()))
     }
 
-    /// Validates an attachment, and returns the filter version that it names with its module. Both are empty for an
-    /// expression.
+    /// Validates an attachment. Returns the filter version that it names, and that version's module. Both are empty for
+    /// an expression.
     pub(crate) fn validate_attachment(
         &self,
         attachment: &FilterAttachment,

@@ -20,7 +20,7 @@ pub(crate) struct MissingAttachments {
     by_set: RwLock<BySet>,
     /// Whether `by_set` is non-empty, so that pulls can skip the lock.
     has_any: AtomicBool,
-    /// The sets that have attachments which this broker lacks, but is not authorized to see.
+    /// The sets with attachments that this broker lacks and is not authorized to see.
     sets_with_hidden_attachments: RwLock<BTreeSet<String>>,
 }
 
@@ -92,8 +92,8 @@ impl MissingAttachments {
         })
     }
 
-    /// Describes cause and remedy if this broker lacks an attachment that it may not see. It cannot block the affected
-    /// group then, because it does not know which one that is.
+    /// Describes cause and remedy if this broker lacks an attachment that it may not see. The broker cannot block the
+    /// affected group then, because it does not know the group's name.
     pub(super) fn explain_unknown_attachments(&self) -> Option<String> {
         self.sets_with_hidden_attachments.read().first().map(|set| {
             format!(
@@ -106,8 +106,8 @@ impl MissingAttachments {
 }
 
 impl Filters {
-    /// Records which attachments of another broker set are missing here, and returns true if none is. `hidden_count` is
-    /// the number of that set's further attachments, which this broker's account may not see.
+    /// Records which attachments of another broker set are missing here, and returns true if none is missing.
+    /// `hidden_count` is the number of that set's further attachments, which this broker's account may not see.
     pub(crate) fn compare_with(
         &self,
         set: &str,
@@ -121,8 +121,8 @@ impl Filters {
                 .is_none()
         });
         let shared_count = visible_count - attachments.len();
-        // Only counts can be compared. If the other local attachments are fewer than the hidden ones, at least one of
-        // those is missing here.
+        // Only counts can be compared. Each local attachment that matches no visible one may match a hidden one. If
+        // there are too few of them, a hidden attachment is missing here.
         let lacks_hidden = self
             .deployed
             .all_attached()

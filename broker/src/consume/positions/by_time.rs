@@ -16,8 +16,8 @@ impl Positions {
     ) -> Result<i64, StoreError> {
         let reader = self.store.reader();
         let queue = TieredQueue::of(&self.store, topic, queue_id);
-        // Read the local start before searching the archive, because the log cleaner may move the boundary between the
-        // two tiers.
+        // Read the local start before searching the archive, because the log cleaner may meanwhile move the boundary
+        // between the local log and the archive.
         let mut low = queue.local().start.max(0);
         if let Some(offset) = queue.archived_since(time_ms)? {
             return Ok(offset);

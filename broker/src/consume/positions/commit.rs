@@ -31,7 +31,7 @@ impl Positions {
         let (group, topic, queue_id) = (header.consumer_group, header.topic, header.queue_id);
         let queue = GroupQueue::new(group, topic, queue_id);
         if kind != CommitKind::Unconfirmed {
-            // A broker that cannot store the commit must say so, whatever it thinks of the offset.
+            // A broker that cannot store commits must refuse this one, even if `judge_commit` would ignore its offset.
             drop(self.log.writer()?);
         }
         let Some(offset) = self.judge_commit(reads, queue, header.commit_offset, kind) else {
@@ -88,8 +88,8 @@ impl Positions {
             }
             let queues = self.offsets.queues(header.src_group, &topic);
             if let Some(last_queue_id) = queues.keys().next_back() {
-                // The copies replace the destination's offsets in this topic. If `maxOffsets` leaves room for the last
-                // copy, with all others already counted, it leaves room for all.
+                // The copies replace the destination's offsets in this topic. It is enough to check that `maxOffsets`
+                // leaves room for the last copy after all the others.
                 total_offsets = total_offsets
                     .saturating_sub(self.offsets.queues(header.dest_group, &topic).len());
                 total_offsets += queues.len();
@@ -146,7 +146,7 @@ impl Positions {
         self.check_commit(group, topic, queue_id)?;
         let previous = self.offsets.get(group, topic, queue_id);
         // An unchanged offset is not written below. But `previous` may be a buffered commit that is not in the journal
-        // yet, so write those first.
+        // yet, so write the buffered commits first.
         writer.write_buffered()?;
         // The group starts or rewinds in this queue. Messages that were deleted before now must not be reported as
         // having expired before the group read them.
@@ -218,8 +218,8 @@ impl Positions {
         stored.max(slave_offset)
     }
 
-    /// Called when this slave becomes master: stores the commits that it accepted as a slave. It skips those that would
-    /// move an offset back, because the old master has acknowledged the stored ones.
+    /// Called when this slave becomes master: stores the commits that it accepted as a slave. It skips a commit that
+    /// would move an offset back, because the old master has acknowledged the stored offset.
     pub(crate) fn adopt_commits_of_slave(&self) {
         let slave_commits = self
             .offsets

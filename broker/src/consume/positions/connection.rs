@@ -1,5 +1,5 @@
-//! What a broker remembers of the offsets that it has exchanged on one connection. The connection's task owns it, so it
-//! needs no lock, and ends with the connection.
+//! What a broker remembers of the offsets that it has exchanged on one connection. The connection's task owns this
+//! state, so it needs no lock, and is dropped with the connection.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
@@ -7,34 +7,34 @@ use std::hash::{BuildHasher, RandomState};
 use super::GroupQueue;
 use super::history::{History, Jump};
 
-/// A connection with more queues is forgotten, and then judged like a new one.
+/// If a connection uses more queues, its state is cleared, and it is then treated like a new connection.
 const MAX_QUEUES_REMEMBERED: usize = 1 << 16;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct QueueRead {
-    /// The history in which the consumer last got or showed a valid offset.
+    /// The queue's history when the consumer last got or sent a valid offset.
     pub(super) history: Option<History>,
     pub(super) has_pulled: bool,
-    /// The last move that the broker has imposed on the consumer.
+    /// The broker's last redirection of this consumer to another offset.
     pub(super) jump: Option<Jump>,
     /// The consumer has asked for the group's offset, and there was none.
     pub(super) awaits_start: bool,
-    /// The consumer has followed a seek, but the journal has refused the record of that.
+    /// The consumer has followed a seek, but the end of the seek could not be written to the journal.
     pub(super) has_unrecorded_arrival: bool,
 }
 
 /// What a client has asked about a queue. These requests name no group.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Lookups {
-    /// The history to which the answers belong.
+    /// The queue's history at the time of the answers.
     pub(super) history: History,
     /// The answer to the last request for the queue's end.
     pub(super) end: Option<i64>,
-    /// The time of the last search.
+    /// The time for which the client has last searched the queue.
     pub(super) time_ms: Option<i64>,
 }
 
-/// The keys are hashes of the names, so that a pull allocates nothing.
+/// The state of one connection, by queue. The keys are hashes of the names, so that a pull allocates nothing.
 #[derive(Debug, Default)]
 pub(crate) struct ConnectionReads {
     pub(super) connection_id: u64,

@@ -40,9 +40,9 @@ impl Positions {
         let members = self.clients.members_of(group);
         let topics = members.iter().flat_map(|member| &*member.topics);
         let subscribed: HashSet<&str> = topics.map(|topic| &*topic.name).collect();
-        // Topics count as dropped only if the group subscribes to some ordinary topic. Otherwise its members prove
-        // nothing: they may be pull consumers that declare no subscription, or a tool that reads the group's dead
-        // letters.
+        // Topics count as dropped only if the group subscribes to some ordinary topic. Otherwise the subscriptions
+        // prove nothing: the members may be pull consumers that declare no subscription, or a tool that reads the
+        // group's dead letters.
         let can_drop = !subscribed.iter().all(|topic| is_retry_or_dlq_topic(topic));
         let broadcasts = self.clients.broadcasts(group);
         let change_for_topic = |topic: String| {

@@ -2,12 +2,13 @@
 //! memory, and two kinds of event make them wrong:
 //!
 //! - A seek, by which an operator has moved the group.
-//! - A *fork*: the queue has lost its messages from some offset on, and gives their offsets to new ones. That happens
-//!   at offset 0 when a topic is created again, and at the log's end after a restore, a power cut or a forced election.
+//! - A *fork*: the queue has lost its messages from some offset on, and gives their offsets to new ones. A queue forks
+//!   at offset 0 when its topic is created again. All queues fork at the log's end after a restore, a power cut or a
+//!   forced election.
 //!
-//! An offset beyond a fork may belong to either *history* of the queue. It is believed if this broker has given the
-//! connection an offset since the fork, or if the group has already committed in the new history. Otherwise the
-//! consumer goes back to the fork.
+//! The queue has one *history* before the fork and another after it, and an offset beyond the fork may belong to
+//! either. Such an offset is believed if this broker has given the connection an offset since the fork, or if the group
+//! has already committed in the new history. Otherwise the consumer goes back to the fork.
 
 use minimq_store::StoreError;
 use minimq_store::internal::{QueueCursor, topic_deleted_at};
@@ -19,9 +20,9 @@ use crate::state::Fork;
 use super::connection::{ConnectionReads, QueueRead};
 use super::{GroupQueue, Positions};
 
-/// A consumer that keeps its own offsets, as a broadcasting one does, leaves no trace of the history that it has read.
-/// So its new connections are distrusted only for this long after a fork. RocketMQ's consumers find a new master within
-/// 33 s.
+/// A consumer that keeps its own offsets, as a broadcasting one does, commits nothing that shows which history it has
+/// read. So the offsets of its new connections are distrusted for this long after a fork, and then believed. RocketMQ's
+/// consumers find a new master within 33 s.
 const DISTRUST_OF_OWN_OFFSETS_MS: i64 = 120_000;
 
 /// Identifies the history of a topic's queues by the log offsets of the latest forks.
@@ -32,7 +33,7 @@ pub(crate) struct History {
 }
 
 impl History {
-    /// A deletion is forgotten once the log has moved past it, which begins no new history.
+    /// The broker forgets a deletion once the log's start has passed it. That change to `None` is not a new history.
     pub(crate) fn is_recreated_since(self, earlier: Self) -> bool {
         self.deletion.is_some() && self.deletion != earlier.deletion
     }
@@ -42,7 +43,7 @@ impl History {
     }
 }
 
-/// The offset of a pull, and what the request shows of its sender.
+/// The offset of a pull, and the flags that tell a consumer from a tool.
 #[derive(Clone, Copy)]
 pub(crate) struct PullOffset {
     pub(crate) offset: i64,
@@ -54,7 +55,7 @@ pub(crate) struct PullOffset {
 pub(crate) enum CommitKind {
     /// One-way, or as part of a pull. Only consumers commit like that.
     Unconfirmed,
-    /// A consumer awaits the answer, and says that it is one.
+    /// The sender awaits the answer, and identifies itself as a consumer.
     ConfirmedByConsumer,
     /// A consumer or a tool awaits the answer.
     Confirmed,
@@ -63,7 +64,7 @@ pub(crate) enum CommitKind {
 /// How to get a consumer to another offset.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Redirect {
-    /// Answer with the messages from there.
+    /// Answer with the messages from this offset.
     Serve(i64),
     /// Answer without messages, and name the offset as the next one.
     Suggest(i64),
@@ -80,7 +81,8 @@ pub(super) struct Jump {
 }
 
 impl Jump {
-    /// The jump after a believed pull. `None` if the consumer has gone back by itself.
+    /// The new state of the jump after a pull whose offset was believed. `None` if the consumer has gone back by
+    /// itself.
     fn after_pull_at(self, offset: i64) -> Option<Self> {
         (offset >= self.to).then_some(Self {
             has_arrived: true,
@@ -98,7 +100,7 @@ impl Jump {
     }
 }
 
-/// The offsets of a queue that a consumer may have from another history.
+/// The offsets of a queue that may stem from another history: those greater than `above`.
 struct Distrust {
     above: i64,
     resume_at: i64,
@@ -106,9 +108,10 @@ struct Distrust {
 }
 
 impl Positions {
-    /// Called when this broker becomes master, and consumers may have read messages that it lacks.
+    /// Called when this broker becomes master, if consumers may have read messages that it lacks.
     pub(crate) fn record_fork(&self) {
-        // The fork must apply before the journal takes changes, so it gets there with the next snapshot.
+        // The fork must take effect before the journal accepts changes. So it is added to the table directly, and
+        // reaches the journal with the next snapshot.
         self.log.tables().forks.add(Fork {
             log_offset: self.log.end(),
             at_ms: self.clock.now_ms(),
@@ -123,7 +126,7 @@ impl Positions {
         }
     }
 
-    /// Called when a consumer asks for its group's offset, and so gives up the one that it had.
+    /// Called when a consumer asks for its group's offset. The consumer then discards the offset that it had in memory.
     pub(crate) fn record_query(&self, reads: &mut ConnectionReads, queue: GroupQueue<'_>) {
         *reads.read_mut(queue) = QueueRead {
             history: Some(self.history_of(queue.topic)),
@@ -132,7 +135,7 @@ impl Positions {
         };
     }
 
-    /// Returns where a pull has to continue, unless its offset is believed.
+    /// Returns `None` if the pull's offset is believed, or else the offset at which it has to continue.
     pub(crate) fn judge_pull(
         &self,
         reads: &mut ConnectionReads,
@@ -149,7 +152,8 @@ impl Positions {
                 read.has_unrecorded_arrival = self.end_seek(queue).is_err();
                 None
             }
-            // A push consumer also gets a notice of the seek. After a `Move`, it would go to the target twice.
+            // A push consumer also gets a notice of the seek, so a `Move` would send it to the target twice. Try
+            // `Suggest` first.
             Some(target) => Some(match read.jump {
                 Some(jump) if jump.to == target && !jump.has_arrived => Redirect::Move(target),
                 _ => Redirect::Suggest(target),
@@ -223,7 +227,7 @@ impl Positions {
             && self.membership(reads, queue).is_none()
     }
 
-    /// `None` if the offset is believed to belong to `history`, the current one.
+    /// Returns `None` if the offset is believed to belong to `history`, the queue's current history.
     fn distrust(
         &self,
         reads: &ConnectionReads,
@@ -232,7 +236,8 @@ impl Positions {
         pull: PullOffset,
     ) -> Option<Distrust> {
         let known = reads.read(queue).history;
-        // A client that looks up offsets before its first pull chooses its position by the answers.
+        // A client that has looked up offsets before its first pull takes its position from the answers, so their
+        // history counts.
         let looked_up = || Some(reads.lookups(queue.topic, queue.queue_id)?.history);
         if pull.offset <= 0
             || !history.has_forked_since(known.or_else(looked_up).unwrap_or_default())
@@ -271,12 +276,14 @@ impl Positions {
                 || pull.commits
                 || self.membership(reads, queue) == Some(Membership::SharesOffsets)
             {
-                // The group may not have read anything since the first fork that its commits have not passed.
+                // Find the first fork that the group's committed offset has not passed. The group may have read nothing
+                // since that fork.
                 let mut all = at_deletion.into_iter().chain(forks.map(at_fork)).peekable();
                 all.peek()?;
                 all.find(|fork| stored.unwrap_or(0) <= fork.above)
                     .or_else(|| {
-                        // Other members have, but no member can have read further than this broker has answered.
+                        // The group has committed beyond all forks. But no member can have read further than this
+                        // broker has delivered.
                         Some(Distrust {
                             above: self.pulled_to(queue).filter(|to| Some(*to) >= stored)?,
                             resume_at: stored?,
@@ -289,7 +296,7 @@ impl Positions {
                     pull.may_wait && now_ms - fork.at_ms < DISTRUST_OF_OWN_OFFSETS_MS
                 })?)
             };
-        // What the group has committed is valid, and what the queue no longer has cannot be read again.
+        // Never go back below the group's committed offset, which is valid, or below the start of the queue.
         let floor = stored.unwrap_or(0).max(self.first_offset(topic, queue_id));
         distrust.resume_at = distrust.resume_at.max(floor);
         (pull.offset > distrust.above.max(floor)).then_some(distrust)
@@ -310,7 +317,8 @@ impl Positions {
         forks.filter(move |fork| fork.log_offset >= from)
     }
 
-    /// Where a queue ended at a fork. If that cannot be read, its start: repeating is better than skipping.
+    /// Where a queue ended at a fork. If that cannot be read, returns 0: repeating messages is better than skipping
+    /// them.
     fn end_at_fork(&self, topic: &str, queue_id: i32, fork: Fork) -> i64 {
         let search = |queue| -> Result<i64, StoreError> {
             Ok(QueueCursor::at_log_offset(queue, fork.log_offset)?.offset())

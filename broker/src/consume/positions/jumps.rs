@@ -1,4 +1,4 @@
-//! Keeps what is derived from a group's position true when the group *jumps*: it is moved, or it starts.
+//! Updates a group's skipped ranges and its rates when the group *jumps*, that is, when it is moved or starts.
 
 use crate::base::Refusal;
 use crate::log::journal::{StoreLog, Writer};
@@ -24,7 +24,7 @@ impl Positions {
         writer.write(jump_changes((group, topic), &jumps))
     }
 
-    /// Records that a group which receives will start a queue at `start`.
+    /// Records that a receiving group will start a queue at `start`.
     pub(crate) fn record_receiving_start(
         &self,
         queue: GroupQueue<'_>,
@@ -35,7 +35,7 @@ impl Positions {
         self.jump(writer, (queue.group, queue.topic), &targets, |_| Ok(()))
     }
 
-    /// The jumps that change which messages of a queue count as skipped.
+    /// The changes to a queue's skipped ranges if the group jumps to `target`.
     fn jumps_to(&self, queue: GroupQueue<'_>, target: i64) -> Vec<QueueJump> {
         let GroupQueue {
             group,

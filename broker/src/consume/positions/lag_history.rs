@@ -21,7 +21,7 @@ pub(crate) struct LagSample {
     /// The sum of the queues' end offsets, which is the number of messages ever stored in them.
     pub(crate) total_messages: i64,
     pub(crate) lag: i64,
-    /// The messages between the group's offsets and the starts of the queues.
+    /// The messages that were deleted unread: those between the group's offsets and the starts of the queues.
     pub(crate) expired: i64,
 }
 
@@ -40,8 +40,8 @@ pub(crate) struct LagSeries {
     /// The group's last known subscription filter. It is kept after the members leave, so that a stopped group's lag
     /// does not include tags that it never subscribed to.
     pub(crate) filter: Option<Arc<PullFilter>>,
-    /// When this master last saw the group connected, consuming or being moved. At first it is the time of the first
-    /// sample, because the group may have been active until a restart or a failover.
+    /// When this master last saw activity of the group: a connection, consumption or a jump. At first it is the time of
+    /// the first sample, because the group may have been active until a restart or a failover.
     pub(crate) active_ms: Option<i64>,
 }
 
@@ -98,7 +98,8 @@ impl LagHistory {
         change(self.series.lock().entry(key).or_default())
     }
 
-    /// Drops the samples of a group that has jumped, because the jump would count as consumption or hide it.
+    /// Drops the samples of a group that has jumped, because a jump forward would count as consumption, and a jump back
+    /// would hide some.
     pub(super) fn restart(&self, group: &str, topic: &str, now_ms: i64) {
         self.update(group, topic, |series| {
             series.samples.clear();
@@ -107,7 +108,7 @@ impl LagHistory {
     }
 
     /// Called after a pass that sampled all groups and began at `pass_start_ms`. Removes the series that the pass did
-    /// not visit: a visited series has a sample less than `MIN_INTERVAL_MS` older than that time.
+    /// not visit. They are recognised by a newest sample that is at least `MIN_INTERVAL_MS` older than that time.
     pub(crate) fn forget_unsampled(&self, pass_start_ms: i64) {
         self.series.lock().retain(|_, series| {
             let last_ms = series.samples.back().map(|last| last.at_ms);

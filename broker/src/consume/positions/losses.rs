@@ -176,8 +176,8 @@ impl Positions {
         }
     }
 
-    /// Called when a group starts at `offset` or rewinds to it. Messages that are already deleted then do not count as
-    /// its loss.
+    /// Called when a group starts at `offset` or rewinds to it. Messages that were deleted earlier do not count as its
+    /// loss.
     pub(super) fn ignore_already_deleted(&self, queue: GroupQueue<'_>, offset: i64) {
         let queue_start = self.first_offset(queue.topic, queue.queue_id);
         if offset < queue_start {

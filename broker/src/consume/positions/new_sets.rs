@@ -2,8 +2,8 @@
 //!
 //! A new group may start at the end of a queue. But a *reader*, a group that already consumes the topic at another set,
 //! must start this set's queues at the beginning. A discovery task (`requests/outgoing/readers.rs`) asks the other sets
-//! for their readers, and each gets ordinary committed offsets here. Until the other sets have answered, every group
-//! starts at the beginning.
+//! for their readers, and each reader gets ordinary committed offsets here. Until the other sets have answered, every
+//! group starts at the beginning.
 //!
 //! A set that the name servers do not list cannot be asked, so its readers may be mistaken for new groups. That mistake
 //! is corrected later. For example, group G reads the topic at set A, and A is down:
@@ -12,11 +12,11 @@
 //!    that have answered so far. A is not among them.
 //! 2. A returns, and names G as a reader. If A already had messages when G started here, `rewind_reader` moves G back
 //!    to the first message. For any other reader, the task calls `adopt_reader`.
-//! 3. `confirm_starts` adds A to the topic's remaining late starts. These groups were really new as far as A is
-//!    concerned, and are not rewound if they read from A later.
+//! 3. `confirm_starts` notes in the topic's remaining late starts that A has answered. These groups were not readers at
+//!    A, so they are not rewound if they read from A later.
 //!
-//! The same task *announces* the start of a new group to the other sets. Their queues may wait for a member that does
-//! not read the topic yet, and must not start later than ours.
+//! The same task *announces* the start of a new group to the other sets. The group may begin to read their queues only
+//! later, and must not start there at a later message than here.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -28,7 +28,7 @@ use crate::state::{Change, LateStart, LateStarts};
 
 use super::Positions;
 
-/// The topics whose readers at the other sets are all known, and have offsets here.
+/// The topics for which all readers at the other sets are known and have offsets here.
 #[derive(Default)]
 pub(crate) enum KnownReaders {
     /// No name server has said yet which sets there are.
@@ -39,7 +39,7 @@ pub(crate) enum KnownReaders {
     OfAllTopics,
 }
 
-/// A new group that gets a topic's messages since a time.
+/// A new group that has started, and gets the topic's messages from `since_ms` on.
 pub(crate) struct StartedGroup {
     pub(crate) group: String,
     pub(crate) topic: String,
@@ -54,13 +54,13 @@ pub(crate) struct NewSets {
     pub(crate) unannounced: Mutex<Vec<StartedGroup>>,
     /// The topics that were deleted since the task's last round. They may exist again.
     pub(crate) deleted_topics: Mutex<HashSet<String>>,
-    /// The broker numbers its registrations with the name servers. This is the last one whose topics a discovery round
-    /// has covered. `None`: the task does not run.
+    /// The broker numbers its registrations with the name servers. This is the number of the last registration whose
+    /// topics the discovery task has processed. `None`: the task does not run.
     pub(crate) last_covered_registration: OrderedWatch<Option<u64>>,
     pub(crate) known_readers: Mutex<KnownReaders>,
     /// Why the last discovery round could not find the readers of some topics.
     pub(crate) failure: Mutex<Option<String>>,
-    /// The other sets that have answered about the known topics.
+    /// The other sets that have named their readers of the topics in `known_readers`.
     pub(crate) asked_sets: Mutex<BTreeSet<String>>,
     /// The late starts that could not be written to the journal, for example on a slave.
     pub(crate) unwritten_starts: LateStarts,

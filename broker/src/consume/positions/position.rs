@@ -19,7 +19,7 @@ pub(crate) struct Backlog {
     /// The offset of the oldest unfinished message.
     pub(crate) oldest: i64,
     pub(crate) messages: i64,
-    /// The messages between the group's offset and the start of the queue.
+    /// The messages that were deleted unread: those between the group's offset and the start of the queue.
     pub(crate) expired: i64,
     pub(crate) end: i64,
 }
@@ -172,9 +172,9 @@ impl Positions {
     fn start_at_either_end(&self, group: &str, topic: &str, queue_id: i32) -> Option<i64> {
         let reader = self.store.reader();
         let min = self.first_offset(topic, queue_id);
-        // Whatever the consumer's setting, start at the beginning of a retry queue, of a queue that was added after the
-        // group began to read the topic, and of a young queue. Unlike `default_offset`, do not ask whether the topic's
-        // other queues are young too: callers go through all queues, and would take quadratic time.
+        // Whatever the consumer's setting, start at the beginning if the queue is a retry queue, is young, or was added
+        // after the group began to read the topic. Unlike `default_offset`, do not ask whether the topic's other queues
+        // are young too: callers go through all queues, and would take quadratic time.
         if topic.starts_with(name::RETRY_PREFIX)
             || self.must_read_all(group, topic)
             || self.is_fully_in_memory(topic, queue_id)
@@ -198,7 +198,7 @@ impl Positions {
             return false;
         }
         // Read the first message. The store sets `suggest_pulling_from_slave` if a message is too far behind the log's
-        // end to be in memory, so that flag gives the answer.
+        // end to be in memory, so that flag tells whether the queue is young.
         let first = GetRequest {
             topic,
             queue_id,

@@ -1,6 +1,6 @@
-//! Moves a group that pulls. The target is stored as the group's offset, and the seek stays *pending* until the group
-//! pulls or commits there. Meanwhile `history.rs` sends its pulls to the target, and ignores its other commits. So a
-//! seek also reaches the consumers that ignore notices, or are not connected at the moment.
+//! Moves a pulling group to other offsets. The target is stored as the group's offset, and the seek stays *pending*
+//! until the group pulls or commits there. Meanwhile `history.rs` sends its pulls to the target, and ignores its other
+//! commits. So a seek also reaches the consumers that ignore notices, or are not connected at the moment.
 
 use crate::base::Refusal;
 use crate::log::journal::{StoreLog, Writer};
@@ -18,7 +18,7 @@ impl Positions {
         for &queue_id in targets.keys() {
             self.check_commit(group, topic, queue_id)?;
         }
-        // First, so that no commit of a running consumer replaces a target.
+        // Record the seek first, so that no commit of a running consumer replaces a target.
         writer.write(seek_changes(&Seek {
             group: group.to_owned(),
             topic: topic.to_owned(),

@@ -1,9 +1,10 @@
-//! Stores where a group starts in all queues of a topic, when it first reads one of them. A queue that later lacks an
-//! offset must therefore have been added, and is read from its beginning.
+//! Stores where a group starts in all queues of a topic, when it first reads one of them. If the group later has no
+//! offset in a queue, that queue must have been added since, and is read from its beginning.
 //!
-//! A pulling consumer chooses its start itself, and its heartbeat does not tell the choice: it has no time, and Java's
-//! polling consumer always claims to start at the end. But the consumer looks up the queue's end or searches for its
-//! time, and then pulls or commits there. The other queues start by the same rule.
+//! A pulling consumer chooses its start itself. Its heartbeat does not reveal the choice: the heartbeat carries no
+//! start time, and Java's polling consumer always claims to start at the end. But the consumer first looks up the
+//! queue's end or searches for a time, and then pulls or commits at the result. The broker infers the rule from that,
+//! and applies it to the other queues.
 
 use minimq_protocol::name;
 use minimq_store::StoreError;
@@ -18,7 +19,7 @@ use super::{GroupQueue, Positions};
 #[derive(Clone, Copy)]
 pub(crate) enum Lookup {
     Start,
-    /// With the answer.
+    /// The client has asked for the queue's end, and got this offset.
     End(i64),
     Time(i64),
 }
@@ -39,7 +40,8 @@ impl Positions {
         }
     }
 
-    /// Whether a group without an offset in a queue has to read it from the beginning, whatever it would choose.
+    /// Whether a group without an offset in a queue has to read it from the beginning, whatever its consumer would
+    /// choose.
     pub(super) fn must_read_all(&self, group: &str, topic: &str) -> bool {
         self.offsets.has_offsets(group, topic) || self.may_have_unknown_readers(topic)
     }
@@ -83,7 +85,8 @@ impl Positions {
         }
     }
 
-    /// Starts a group in all queues by the rule that has led its consumer to `offset` in one of them.
+    /// Infers the rule that has led the consumer to `offset` in one queue, and starts the group by that rule in all
+    /// queues.
     fn start_like(
         &self,
         reads: &ConnectionReads,
@@ -113,7 +116,7 @@ impl Positions {
                 return Ok(());
             }
         }
-        // Whatever else the consumer has chosen tells nothing about the other queues.
+        // The consumer's offset fits no rule, so the other queues start at their beginning.
         let mut starts = self.first_offsets(topic);
         if has_chosen && let Some(start) = starts.get_mut(&queue.queue_id) {
             let end = self.store.reader().max_offset(topic, queue.queue_id).get();
@@ -122,7 +125,7 @@ impl Positions {
         self.store_start(group, topic, &starts)
     }
 
-    /// Called when another broker set announces that a group has started there with the messages since a time.
+    /// Called when another broker set announces that a group has started there, with the messages from `since_ms` on.
     pub(crate) fn start_as_announced(
         &self,
         queue: GroupQueue<'_>,

@@ -48,7 +48,8 @@ impl Pulls {
             may_wait: pull_flag::has(header.sys_flag, pull_flag::SUSPEND),
         };
         let (group, topic, queue_id) = (header.consumer_group, header.topic, header.queue_id);
-        // The commit is judged first, because a believed pull vouches for the later ones.
+        // Judge the commit first. Once the pull is believed, the connection is trusted, and its commit would be
+        // believed too.
         let commit = (pull.commits && !config.is_slave()).then(|| {
             let queue = GroupQueue::new(group, topic, queue_id);
             positions.judge_commit(reads, queue, header.commit_offset, CommitKind::Unconfirmed)
@@ -143,7 +144,7 @@ fn validate_and_plan(
     })
 }
 
-/// The ids of the brokers to pull from next: normally, and when the consumer is far behind.
+/// The broker ids to suggest for the next pull: one for the normal case, and one for a consumer that is far behind.
 fn suggested_brokers(settings: &SubscriptionGroupConfig) -> (i64, i64) {
     (
         settings.broker_id,
@@ -151,9 +152,9 @@ fn suggested_brokers(settings: &SubscriptionGroupConfig) -> (i64, i64) {
     )
 }
 
-/// An interim filter for a group whose heartbeat, which carries its subscription, has not arrived yet. Apache
-/// RocketMQ's consumers send heartbeats only every 30 s, so without this they would stall after a broker restart.
-/// Returns `None` if the group is online, has never committed in this queue, or has no usable saved SQL filter.
+/// An interim filter, used until a heartbeat brings the group's subscription. Apache RocketMQ's consumers send
+/// heartbeats only every 30 s, so without this they would stall after a broker restart. Returns `None` if the group is
+/// online, has never committed in this queue, or has no usable saved SQL filter.
 fn filter_before_heartbeat(
     pulls: &Pulls,
     config: &BrokerConfig,

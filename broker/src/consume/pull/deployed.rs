@@ -46,8 +46,8 @@ impl PullPlan {
     }
 
     pub(crate) fn may_need_deployed_filter(&self, pulls: &Pulls, read: &PullRead) -> bool {
-        // The order of the checks matters. If the filters came first, another pull could apply the journal, and so
-        // attach a filter, between the two checks. Both would then be false.
+        // The order of the checks matters. Between them, another pull may apply the journal, and so attach a filter. If
+        // the filters were checked first, both checks would then be false.
         !read.records.is_empty()
             && (unapplied_journal_length(pulls).is_some()
                 || pulls

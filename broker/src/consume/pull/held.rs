@@ -16,8 +16,8 @@ use crate::selector::sql::Selector;
 
 use super::plan::PullPlan;
 
-/// A poll whose queue has grown only by messages that it filters out is answered after this time, so that its offset
-/// advances.
+/// If a queue has grown only by messages that a poll filters out, the poll is answered after this time, so that its
+/// offset advances.
 const ADVANCE_OFFSET_AFTER: Duration = Duration::from_secs(5);
 /// With more polls than this, closing a connection does not scan the table. Its polls are dropped at the next timeout
 /// check instead.
@@ -58,7 +58,7 @@ pub struct HeldPulls {
     count: AtomicUsize,
 }
 
-/// A new message in a queue on which polls with SQL selectors wait.
+/// A new message, in a queue that has long polls with SQL selectors.
 pub(crate) struct SqlArrival {
     pub(crate) topic: Arc<str>,
     pub(crate) queue_id: i32,
@@ -102,7 +102,7 @@ impl HeldPulls {
     }
 
     /// Called for a new message. Moves the polls whose tag filter may match it to `ready`. Returns whether the queue
-    /// also has polls with SQL selectors, which need the message's properties and are left to `take_sql_matches`.
+    /// also has polls with SQL selectors. Those need the message's properties, and are left to `take_sql_matches`.
     pub(crate) fn take_tag_matches(
         &self,
         topic: &str,

@@ -2,7 +2,7 @@
 //! never refused, because Apache RocketMQ's consumers pause for 3 s after an error.
 //!
 //! A pull reads first, and then calls `claim_quota` to get a *grant*: a reservation for some number of messages. If the
-//! grant covers all that were read, they are sent. Otherwise they are dropped, so that a delayed pull keeps none in
+//! grant covers all the messages read, they are sent. Otherwise they are dropped, so that a delayed pull keeps none in
 //! memory, and `respond_within_quota` takes over:
 //!
 //! - If the grant is too small, the pull at once reads again, limited to the granted count.
@@ -74,7 +74,7 @@ impl PullPlan {
         Ok(())
     }
 
-    /// Answers a pull whose read, `found`, has more messages than its quota allows now.
+    /// Answers a pull that has read more messages (`found`) than its quota allows now.
     pub(super) async fn respond_within_quota(
         mut self,
         pulls: Arc<Pulls>,

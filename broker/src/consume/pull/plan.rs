@@ -39,7 +39,7 @@ pub(crate) struct PullPlan {
     /// Version of the group's subscription that the client knows; `None` if the pull contains its filter.
     pub(crate) sub_version: Option<i64>,
     pub(crate) stats: Arc<GetItems>,
-    /// The broker ids to suggest for the next pull: normally, and when the consumer is far behind.
+    /// The broker ids to suggest for the next pull: one for the normal case, and one for a consumer that is far behind.
     pub(crate) suggested_brokers: (i64, i64),
 }
 

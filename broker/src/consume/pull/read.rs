@@ -131,7 +131,8 @@ impl PullPlan {
     /// The offset at which a consumer resumes after asking for one beyond the end of its queue, chosen so that its
     /// group skips no message.
     fn corrected_offset(&self, pulls: &Pulls, result: &GetResult) -> QueueOffset {
-        // Admin tools read no history: they ask beyond the end to find it.
+        // Admin tools ask beyond the end just to find the end. Their offset does not stem from an earlier history of
+        // the queue.
         let is_consumer = *self.group != *name::TOOLS_CONSUMER_GROUP;
         if is_consumer && self.history.is_recreated_since(History::default()) {
             return result.min_offset;
@@ -149,7 +150,8 @@ impl PullPlan {
         if self.offset <= next_offset_in_log.get() || may_be_lagging_slave {
             return result.max_offset;
         }
-        // The offset is wrong. Resume at the committed offset, or at the queue's start if that is beyond the end too.
+        // The offset is wrong. Resume at the committed offset, or at the queue's start if the committed offset is
+        // beyond the end too.
         match pulls
             .offsets
             .get(&self.group, &self.topic, self.queue_id)
@@ -164,8 +166,8 @@ impl PullPlan {
         }
     }
 
-    /// Records how far the group has read, and what its filters have dropped before and after the messages that it
-    /// gets.
+    /// Records how far the group has read, and which offsets its filters have dropped before and after the returned
+    /// messages.
     pub(super) fn record_progress(&self, pulls: &Pulls, read: &PullRead) {
         let (progress, next) = (&self.stats.pulled, read.result.next_begin_offset.get());
         progress.record_read(self.offset..next);
@@ -229,7 +231,7 @@ impl PullPlan {
                 code = response::PULL_RETRY_IMMEDIATELY;
                 suggested = default_broker_id;
                 // Do not send the consumer below the topic's low watermark. The master may have messages that this
-                // slave lacks, but none below that.
+                // slave lacks, but none below the watermark.
                 if result.status == GetStatus::OffsetTooSmall {
                     next_begin_offset = next_begin_offset.max(
                         pulls
@@ -294,7 +296,7 @@ impl PullPlan {
         }
     }
 
-    /// Answers after a read that was not allowed to wait. If it needs the disk, another thread repeats it.
+    /// Answers after a non-blocking read. If that read would have needed the disk, another thread repeats it.
     pub(crate) fn respond_or_read_from_disk(
         self,
         pulls: &Arc<Pulls>,
@@ -346,7 +348,8 @@ impl PullPlan {
         Ok(read)
     }
 
-    /// If the pull is over its quota or needs a deployed filter, a new task waits for that and answers.
+    /// Answers the pull. If it is over its quota or needs a deployed filter, a new task does the waiting and then
+    /// answers.
     pub(crate) fn respond(mut self, pulls: &Arc<Pulls>, responder: Responder, read: PullRead) {
         if !self.claim_quota(pulls, &read) {
             spawn(self.respond_within_quota(pulls.clone(), responder.held(), read.result));
@@ -357,7 +360,8 @@ impl PullPlan {
         }
     }
 
-    /// A right may have been revoked while the pull waited for messages, the disk or a filter server.
+    /// Checks the rights again before it answers, because one may have been revoked while the pull waited for messages,
+    /// the disk or a filter server.
     pub(super) fn respond_if_allowed(
         &self,
         pulls: &Arc<Pulls>,

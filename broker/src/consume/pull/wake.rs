@@ -23,7 +23,7 @@ use super::held::LongPoll;
 const TIMEOUT_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 impl Pulls {
-    /// Answers at once if a message has arrived since the pull last read the queue.
+    /// Holds a long poll. Answers it at once instead if a message has arrived since it last read the queue.
     pub(crate) fn hold(self: &Arc<Self>, poll: LongPoll, config: &BrokerConfig) {
         if self.stopping.is_cancelled() {
             return self.resume_poll(poll);
@@ -53,7 +53,7 @@ impl Pulls {
         }
     }
 
-    /// The queue end with which a poll's offset is compared to decide whether to wake it.
+    /// The end of a queue, for deciding which polls to wake.
     ///
     /// The queues can contain messages that consumers may not read yet, for example until the slaves have them. While
     /// the store hides such messages, the real end would wake polls in vain, so this returns 0, which wakes none. A
@@ -80,7 +80,8 @@ impl Pulls {
         if let Err(refusal) = plan.revalidate(self, responder.connection().peer()) {
             return responder.refuse(refusal.code, &refusal.remark);
         }
-        // A slave that has found a master again is woken by that master's old messages.
+        // When a slave has found a master again, the old messages that it copies wake its polls, although its queues
+        // are still outdated.
         if self.log.has_yet_to_catch_up() && plan.needs_current_queue() {
             return plan.redirect_to_master(self, responder);
         }
@@ -114,7 +115,7 @@ impl Pulls {
         }
     }
 
-    /// Answers a group's long polls in the queues that a seek has moved, so that their next pulls follow it.
+    /// Answers a group's long polls in the queues that a seek has moved, so that the next pulls follow the seek.
     pub(crate) fn end_polls_after_seek(
         &self,
         (group, topic): (&str, &str),

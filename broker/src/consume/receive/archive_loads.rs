@@ -14,7 +14,7 @@ use super::queue_ref::QueueRef;
 pub(super) struct ArchiveLoads {
     /// When each read was first and last attempted.
     pub(super) attempts: BTreeMap<(QueueRef, i64), (Instant, Instant)>,
-    /// The first read that has had to wait since the worker last took this value.
+    /// The first read that has had to wait since the last call of `take_next_to_await`.
     next_to_await: Option<(QueueRef, i64)>,
 }
 

@@ -13,7 +13,7 @@ use super::read::read_refusal;
 use super::worker_state::GroupWorker;
 
 impl GroupWorker {
-    /// Initializes those of the topic's `count` queues that have no POP state, or whose state does not match the
+    /// Initializes each of the topic's `count` queues if it has no POP state, or if its state does not match the
     /// group's committed offset.
     pub(super) fn init_new_queues(&self, count: i32, start: &Start) -> Result<(), Refusal> {
         let service = &self.service;
@@ -24,8 +24,8 @@ impl GroupWorker {
             .tables()
             .in_flight
             .with_topic(group, topic, |state| {
-                // `consumer_offset`, the first unacknowledged offset, equals the committed offset unless something else
-                // has moved that, such as a pull or a reset.
+                // `consumer_offset` is the first unacknowledged offset. It equals the committed offset, unless a pull,
+                // a reset or the like has moved the committed one.
                 let needs_init = |offsets: &QueueOffsets, id: &i32| {
                     state
                         .queues
@@ -97,7 +97,7 @@ impl GroupWorker {
     /// Where the group begins in a queue in which it has no offset.
     fn initial_offset(&self, id: QueueRef, start: &Start) -> Result<i64, Refusal> {
         let (topic, queue_id) = self.topic_and_queue_id(id);
-        // Begin at the broker's default offset for a new group, but no later than the request allows.
+        // Begin at the broker's default offset for a new group, or at the request's start if that is earlier.
         let latest = match start {
             Start::Beginning => 0,
             Start::End => i64::MAX,
@@ -152,7 +152,7 @@ impl GroupWorker {
         Some(first)
     }
 
-    /// The cursor goes back to the first message. The queue's pending messages are forgotten, since they no longer
+    /// Moves the cursor back to the first message. The queue's pending messages are forgotten, since they no longer
     /// exist.
     pub(super) fn reset_cursor_if_beyond_end(&self, id: QueueRef) -> Result<(), Refusal> {
         let cursor = self.with_queue(id, InFlightQueue::cursor);

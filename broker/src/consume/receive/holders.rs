@@ -76,7 +76,7 @@ impl GroupWorker {
     }
 
     /// Writes the steps that `plan` produces to the journal, ignoring errors. A group has one worker per topic, and all
-    /// share its retry topic. If another worker has changed that topic's state meanwhile, plans again.
+    /// share its retry topic. If another worker has changed the retry topic's state meanwhile, `plan` is called again.
     pub(super) fn plan_and_write(&self, plan: impl Fn(&mut PlannedSteps)) {
         loop {
             let version = self.in_flight_versions();

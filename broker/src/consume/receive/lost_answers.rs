@@ -29,11 +29,11 @@ impl GroupWorker {
         self.requeue(answer, answer.pop_ms);
     }
 
-    /// Periodic check that requeues the answers whose proxy has hung or disconnected, and forgets those with no
-    /// unsettled message left.
+    /// A periodic check. Requeues each answer whose proxy has hung or disconnected, and forgets the answers whose
+    /// messages are all settled.
     ///
-    /// When a proxy has just disconnected, its report that it forwarded an answer may still be queued. So the answer is
-    /// requeued only at the second check that finds the connection closed.
+    /// A proxy may have reported that it forwarded an answer just before it disconnected, and that job may still be in
+    /// the mailbox. So the answer is requeued only at the second check that finds the connection closed.
     pub(super) fn requeue_from_lost_proxies(&mut self) {
         let now_ms = self.service.clock.now_ms();
         let mut at_proxies = std::mem::take(&mut self.answers.at_proxies);

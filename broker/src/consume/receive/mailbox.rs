@@ -1,7 +1,7 @@
 //! The job queues of the workers.
 //!
 //! The jobs `Confirmed`, `Withheld` and `Forwarded` tell a worker how far an answer has got, so that it can requeue the
-//! messages of a lost one (`lost_answers.rs`).
+//! messages of a lost answer (`lost_answers.rs`).
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -21,14 +21,14 @@ use super::sdk_clients::SdkClients;
 use super::settlement::{DeliveryHandle, SettleJob};
 
 /// With a selective filter, finding a match can take longer than the request's poll time, which may be zero. So while
-/// messages are still unsearched, a request gets at least this long. A proxy waits only one second beyond the poll
-/// time, which must cover this time plus one more search round.
+/// messages are still unsearched, a request gets at least this long. This time and one more search round must fit into
+/// one second, because a proxy waits only that long beyond the poll time.
 pub(super) const MIN_SEARCH_TIME: Duration = Duration::from_millis(600);
 
 pub(crate) enum Job {
     Receive(Waiter),
     Settle(SettleJob),
-    /// A proxy has forwarded to its client the answer that began with this message.
+    /// A proxy has forwarded an answer to its client. The handle is that of the answer's first message.
     Forwarded(DeliveryHandle),
     /// The record of this answer's delivery is now durable on the disk and the slaves.
     Confirmed(Answer),
@@ -111,15 +111,14 @@ impl Workers {
         self.waiters.load(Ordering::SeqCst) > 0
     }
 
-    /// Wakes the workers for a topic's new messages. For retried messages, `origin` is their original topic, if they
-    /// name one.
+    /// Wakes the workers for a topic's new messages. For retries, `origin` is their original topic, if it is known.
     pub(crate) fn notify_new_messages(&self, topic: &str, origin: Option<&str>) {
         let mailboxes = self.mailboxes.lock();
         mailboxes.for_each_affected(topic, origin, |mailbox| mailbox.wake.notify_one());
     }
 
-    /// Each worker then refuses the waiting requests of consumers that have lost access, and stops extending the
-    /// invisible time of their messages.
+    /// Tells all workers to check the rights again. Each refuses the waiting requests of consumers that have lost
+    /// access, and stops renewing their messages.
     pub(crate) fn check_rights(&self) {
         for mailbox in self.mailboxes.lock().all() {
             mailbox.post(Job::CheckRights);

@@ -83,7 +83,7 @@ impl RecentAnswers {
         }
     }
 
-    /// Whether no answer still waits for durability or at a proxy. Until then, the worker must keep running.
+    /// Whether no answer still waits for durability or at a proxy. The worker must keep running while any answer does.
     pub(super) fn are_all_sent(&self) -> bool {
         self.at_proxies.is_empty() && self.unconfirmed.is_empty()
     }

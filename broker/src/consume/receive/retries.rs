@@ -1,9 +1,9 @@
 //! Delivers a group's retry topic to POP consumers. That topic holds replayed dead letters, and messages that members
-//! sent back while they used pull. A worker delivers the retries that were originally sent to its topic, as if they
-//! were in extra queues of that topic.
+//! sent back while they were in pull mode. A worker delivers the retries that were originally sent to its topic, as if
+//! they were in extra queues of that topic.
 //!
 //! All workers of a group share one record of their progress in the retry topic, so the group has an ordinary offset
-//! there and can switch back to pull.
+//! there and can switch back to pull mode.
 
 use minimq_common::acl::internal::{AccessLevel, Rights};
 use minimq_protocol::message::MessageView;
@@ -64,8 +64,8 @@ impl ReceiveService {
         })
     }
 
-    /// Moves a POP group to `targets` by writing these state changes, each with its queue id, and wakes the topic's
-    /// workers. Returns the commit log offset at which the written changes end.
+    /// Moves a POP group to `targets` by writing `steps`, each with its queue id, and wakes the topic's workers.
+    /// Returns the commit log offset at which the written changes end.
     pub(crate) fn move_pop_position(
         &self,
         group: &str,
@@ -86,8 +86,8 @@ impl ReceiveService {
         Ok(writer.end())
     }
 
-    /// The mode that the broker assigns to Apache RocketMQ's consumers: `None` for pull, or for POP the number of other
-    /// members with which each shares its queues.
+    /// The mode that the broker assigns to Apache RocketMQ's consumers. `None` means pull. `Some(n)` means POP, with
+    /// each member sharing its queues with `n` others.
     pub(crate) fn receive_mode(&self, group: &str, topic: &str) -> Option<i32> {
         let by_default =
             || (self.config.get().default_message_request_mode == RequestMode::Pop).then_some(0);

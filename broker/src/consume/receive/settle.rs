@@ -69,9 +69,9 @@ impl GroupWorker {
 
     /// Adds the steps for one request to `steps`.
     ///
-    /// Planned steps are not applied yet, so a message that an earlier step of the batch ends still looks in flight.
-    /// `finished` collects such messages, so that they are not delayed or dead-lettered afterwards. A batch of only
-    /// acknowledgements cannot do that, and passes `None`.
+    /// Planned steps are not applied yet, so a message still looks in flight after an earlier step of the batch has
+    /// ended it. `finished` collects such messages, so that they are not delayed or dead-lettered afterwards. A batch
+    /// of only acknowledgements has no such risk, and passes `None`.
     fn plan_settlement(
         &self,
         handles: &[DeliveryHandle],

@@ -29,8 +29,8 @@ pub(super) enum TakeOutcome {
 pub(super) struct Round {
     /// When the searches of this round must pause.
     pub(super) deadline: Instant,
-    /// Whether this round has already created the cursors of new queues. Doing so checks every queue of the topic,
-    /// which requests for single queues should not each repeat.
+    /// Whether this round has already created the cursors of new queues. That checks every queue of the topic, and is
+    /// too costly to repeat for each request for a single queue.
     pub(super) queues_initialized: bool,
 }
 
@@ -43,7 +43,7 @@ struct SearchPlan {
 }
 
 impl GroupWorker {
-    /// Answers a request that wants no messages, and only fixes a new group's start offsets.
+    /// Answers a request that wants no messages, and only stores a new group's start offsets.
     pub(super) fn init_cursors_only(
         &self,
         request: &ReceiveRequest,
@@ -82,7 +82,7 @@ impl GroupWorker {
         if request.queue_id.is_none() {
             // Choose the queue with which the next search begins. If the deadline has interrupted this search,
             // `resume_at` is the index at which to go on. Otherwise advance by one, but only if messages were found: if
-            // empty searches counted too, a regular pattern of them could keep some queues from ever being first.
+            // empty searches also advanced, a regular pattern of them could keep some queues from ever being first.
             let advance = resume_at.unwrap_or(usize::from(!delivery.selected.is_empty()));
             self.next_queue = (self.next_queue + advance) % queues.len();
         }

@@ -39,7 +39,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Searches pause after this time, so that the worker can admit new requests and answer those that have timed out.
 const MAX_ROUND_TIME: Duration = Duration::from_millis(200);
 /// How long after its deadline a proxy's request may still wait for the disk and the slaves. The proxy gives up one
-/// second after the deadline. Direct clients need no such limit, since their timeouts exceed those waits.
+/// second after the deadline. Direct clients need no such limit, since they wait longer than the broker waits for the
+/// disk and the slaves.
 const PROXY_DURABILITY_TIMEOUT: Duration = Duration::from_millis(900);
 /// Rate-limits the scan for timed-out requests, which visits all waiters: scans are `waiters / WAITERS_PER_MS`
 /// milliseconds apart.
@@ -118,7 +119,8 @@ impl GroupWorker {
     }
 
     /// Writes changes of the in-flight state to the journal, and returns the journal's end. Writes nothing and returns
-    /// `None` if `is_still_valid`, called under the journal's lock, returns false, or if a topic was deleted meanwhile.
+    /// `None` if a topic was deleted meanwhile, or if `is_still_valid` returns false. That function is called under the
+    /// journal's lock.
     pub(super) fn write(
         &self,
         steps: PlannedSteps,
@@ -275,8 +277,8 @@ impl GroupWorker {
         self.waiters.push_back(waiter);
     }
 
-    /// If a request exceeds a quota, it keeps waiting, and all requests of its account are skipped (`throttled`) until
-    /// the quota allows more.
+    /// Runs one round over the waiters. A request that exceeds a quota keeps waiting, and all requests of its account
+    /// are skipped (`throttled`) until the quota allows more.
     ///
     /// Returns `true` if the round or one of its searches stopped early, so that the next round should not wait for new
     /// messages.
@@ -286,8 +288,8 @@ impl GroupWorker {
         let mut empty_queues = BTreeSet::new();
         let mut has_more_to_search = false;
         let deadline = Instant::now() + MAX_ROUND_TIME;
-        // The deadline applies only once a search has found something to do. A round that is cut short is continued at
-        // once, so with many waiters and only empty queues the worker would otherwise never sleep.
+        // The deadline applies only once a search has found something to do. Otherwise a worker with many waiters and
+        // only empty queues would never sleep, because a round that is cut short is continued at once.
         let mut has_worked = false;
         let mut index = 0;
         self.throttled.retain(|(_, until)| *until > Instant::now());
@@ -420,8 +422,8 @@ impl GroupWorker {
         for waiter in
             self.remove_waiters(|waiter| Consumer::of(&waiter.request).holder_id() == consumer)
         {
-            // A proxy polls again after `POLLING_TIMEOUT`. It may not know that its client has left, if the client did
-            // so through another proxy, so give it a code that stops it.
+            // A proxy polls again after `POLLING_TIMEOUT`. Its client may have left through another proxy without its
+            // knowledge, so answer with a code that stops the polling.
             let code = match waiter.request.sdk_client {
                 Some(_) => response::CONSUMER_NOT_ONLINE,
                 None => POLLING_TIMEOUT,

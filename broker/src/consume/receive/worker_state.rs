@@ -71,7 +71,7 @@ impl GroupWorker {
             .with_in_flight_queue((&self.group, topic), id, read)
     }
 
-    /// Calls `visit` with each queue of this worker from which the group receives.
+    /// Calls `visit` with each of this worker's queues that the group consumes by POP.
     pub(super) fn for_each_queue(&self, mut visit: impl FnMut(QueueRef, &InFlightQueue)) {
         let service = &self.service;
         let group = &*self.group;

@@ -1,9 +1,9 @@
 //! Creates, replays and discards a group's dead letters, and tracks which of them are handled.
 //!
 //! The handled dead letters are stored as ranges of queue offsets. The ranges reuse the consumer offset table, which
-//! maps (group, topic, queue id) to an offset: under the reserved `HANDLED_GROUP`, a range's start takes the place of
-//! the queue id, and its end that of the offset. So the ranges are replicated, outlive the commit log's files, and are
-//! deleted with their topic.
+//! maps (group, topic, queue id) to an offset: under the reserved `HANDLED_GROUP`, a range's start is stored as the
+//! queue id, and its end as the offset. So the ranges are replicated, outlive the commit log's files, and are deleted
+//! with their topic.
 //!
 //! For example, if the letters 0 to 4 and 7 are handled, the entries are `0 → 5`, `7 → 8`, and `ANCHOR_KEY →` the
 //! commit log offset of letter 7.
@@ -24,9 +24,9 @@ use crate::state::{Change, HANDLED_GROUP, QueueOffsets, Ranges, offset_changes};
 use super::Retries;
 use super::send_back::{Attempts, SendBack};
 
-/// The key of the *anchor*, which is stored beside the ranges: the commit log offset of the last handled dead letter.
-/// It detects stale ranges. A queue whose messages have all expired may restart at offset 0, and the old ranges must
-/// not hide its new dead letters.
+/// The key of the *anchor*: the commit log offset of the last handled dead letter. The anchor is stored beside the
+/// ranges, and shows when they are stale. A queue whose messages have all expired may restart at offset 0, and the old
+/// ranges must not hide its new dead letters.
 const ANCHOR_KEY: i32 = i32::MAX;
 
 /// A view of one group's dead-letter queue. A request reads only the handled ranges near its offsets, so that a bulk
@@ -36,8 +36,7 @@ struct DeadLetterQueue<'b> {
     topic: String,
     /// The offsets that the queue still has.
     readable: Range<i64>,
-    /// The last handled range. `None` if no range is stored, or the stored ones belong to dead letters that no longer
-    /// exist.
+    /// The last handled range. `None` if no range is stored, or if the stored ranges are stale.
     last_range: Option<Range<i64>>,
 }
 
@@ -127,8 +126,8 @@ impl<'b> DeadLetterQueue<'b> {
             .max(self.last_range.as_ref().map_or(0, |last| last.end));
         // -1 matches no log offset. It is stored if the last handled letter cannot be found.
         let anchor = log_offset(&retries.store, &self.topic, 0, end - 1)?.unwrap_or(-1);
-        // Compact in three cases: no stored range is valid; the new ranges reach the start of the last one, as at the
-        // end of a bulk operation; or a stored range has expired.
+        // Compact in three cases: no stored range is valid; the new ranges reach the start of the last stored range, as
+        // at the end of a bulk operation; or a stored range has expired.
         let has_expired = |range: &Range<i64>| range.end <= self.readable.start;
         let should_compact = (self.last_range.as_ref())
             .is_none_or(|last| new.contains(last.start - 1))
@@ -160,8 +159,8 @@ impl<'b> DeadLetterQueue<'b> {
         Ok(writer.end())
     }
 
-    /// Refuses ranges that would fill more than half of the offset table, which consumer groups need. A range that
-    /// extends a stored one needs no new entry.
+    /// Refuses ranges that would leave the offset table more than half full, because consumer groups need the room. A
+    /// range that extends a stored one needs no new entry.
     fn check_capacity(&self, ranges: &[Range<i64>]) -> Result<(), Refusal> {
         let is_new = |range: &&Range<i64>| {
             range.start > self.readable.start
@@ -243,7 +242,7 @@ impl Retries {
         })
     }
 
-    /// Refuses a group without retry queues, for which [`Retries::send_back`] would drop the message and report
+    /// Refuses a group without retry queues. For such a group, [`Retries::send_back`] would drop the message and report
     /// success.
     fn refuse_without_retry_queues(&self, group: &str) -> Result<(), Refusal> {
         let settings = self.groups.get(group);
@@ -266,8 +265,8 @@ impl Retries {
         is_unhandled(self, group, offset)
     }
 
-    /// Refuses a replay if the group's connected consumers do not read its retry topic, as broadcast and pull consumers
-    /// do not.
+    /// Refuses a replay if the group's connected consumers do not read its retry topic. That is so for broadcast and
+    /// pull consumers.
     fn check_members_read_retries(&self, group: &str) -> Result<(), Refusal> {
         let Some(running) = self.clients.group(group) else {
             return Ok(());
@@ -295,8 +294,8 @@ impl Retries {
         )))
     }
 
-    /// Replays or discards dead letters, and counts them. Replayed copies are appended before the record that marks
-    /// them as handled, so a crash or a failover may duplicate a replay but loses none.
+    /// Replays or discards dead letters, and counts them. Replayed copies are appended before the record that marks the
+    /// letters as handled, so a crash or a failover may duplicate a replay but loses none.
     pub(crate) fn handle_letters(
         &self,
         header: &HandleDeadLettersRequest<'_>,

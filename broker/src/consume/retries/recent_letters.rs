@@ -2,7 +2,7 @@
 //! a crash or failover loses the record that marked it as finished. A cache of each group's latest letters detects
 //! that. It is rebuilt from the dead-letter topic, so nothing else has to be stored.
 //!
-//! A letter is created in one of two ways, and each looks up the cache by its own hash:
+//! A letter is created in one of two ways, and each way searches the cache by a different hash:
 //!
 //! - `store_letter_once`: the broker makes it from a stored message, which is recognised by its `fingerprint`.
 //! - `find_letter_for_copy`: a consumer sends a copy of the message. The copy has another born time and host, and so
@@ -262,7 +262,7 @@ impl Retries {
 
     /// Whether this letter is listed to operators as unhandled, now or as soon as it is dispatched.
     fn awaits_handling(&self, group: &str, letter: &MessageView) -> Result<bool, Refusal> {
-        // A replay may fail again before its letter is marked as handled, and then needs a new letter.
+        // A replayed message may fail again before its old letter is marked as handled. It then needs a new letter.
         if self.is_replaying.load(Ordering::SeqCst) {
             return Ok(false);
         }

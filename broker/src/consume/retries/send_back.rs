@@ -52,7 +52,7 @@ pub(crate) enum Attempts {
     OneMore,
     /// The group has received the message this many times without acknowledging it.
     Exhausted(i32),
-    /// One more attempt, in which the group's filter has failed. No handler has seen the message.
+    /// The group's filter has failed on the message, which counts as one more attempt. No handler has seen the message.
     FilterFailed,
 }
 
@@ -365,7 +365,7 @@ impl Redelivery<'_> {
         }
         match (self.request.attempts, old.get(FILTER_FAILED_AT)) {
             (Attempts::FilterFailed, _) => added.push((FILTER_FAILED_AT, &attempts)),
-            // The property equals the count of attempts as long as no handler has seen the message.
+            // `FILTER_FAILED_AT` equals the count of attempts as long as no handler has seen the message.
             (Attempts::Fresh, Some(failed_at)) => {
                 let is_unseen = failed_at.parse() == Ok(self.message.reconsume_times());
                 added.push((FILTER_FAILED_AT, if is_unseen { &attempts } else { "-1" }));

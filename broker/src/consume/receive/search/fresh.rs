@@ -1,7 +1,7 @@
 //! The part of a search that reads new messages, from the cursor on.
 //!
-//! Each new message is selected for delivery, dropped by a filter, or made pending without a delivery. The last happens
-//! if it must wait for earlier messages of its message group, or is parked.
+//! A new message is usually selected for delivery or dropped by a filter. It becomes pending without a delivery if it
+//! is parked, or must wait for earlier messages of its message group.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -26,7 +26,8 @@ const TIME_SLICE: Duration = Duration::from_millis(20);
 /// With ordered delivery, the maximum number of a queue's messages that wait behind an earlier message of their message
 /// group.
 const MAX_BLOCKED_MESSAGES: i64 = 10_000;
-/// The batch size for ordered delivery, however few messages are requested, since most of those read may have to wait.
+/// The batch size for ordered delivery. It applies even if few messages are requested, since most of the messages read
+/// may have to wait.
 const ORDERED_BATCH_SIZE: usize = 32;
 
 struct QueueScan {

@@ -42,7 +42,7 @@ pub(super) struct SearchOutcome {
     /// If the deadline has ended the search: the index of the queue to search next.
     pub(super) resume_at: Option<usize>,
     /// Why some messages could not be examined. `NoVerdict::NoServer` means that no filter server answered, which ends
-    /// the search, since every further queue would wait just as long. Otherwise this is the error of the first queue
+    /// the search, since every further queue would wait just as long. Any other value is the error of the first queue
     /// that failed.
     pub(super) error: Option<NoVerdict>,
 }
@@ -224,7 +224,7 @@ impl<'w> Search<'w> {
     }
 
     /// Pairs messages with verdicts. `kept` has the filter's results for the messages of this worker's topic; the
-    /// output ends where they run out.
+    /// output ends at the first such message without a result.
     fn with_verdicts(
         &self,
         queue_ref: QueueRef,

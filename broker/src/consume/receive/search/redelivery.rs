@@ -44,8 +44,8 @@ impl Search<'_> {
         Ok(())
     }
 
-    /// The due runs of a queue, each with its first offset. Returns at most as many runs as the request still needs
-    /// messages.
+    /// The due runs of a queue, each with its first offset. The number of runs is at most the number of messages that
+    /// the request still needs.
     fn due_runs(&self, queue_ref: QueueRef, now_ms: i64) -> Vec<(i64, PendingRun)> {
         let own_topic = self.worker.topic_hash;
         let retry_queue_start = queue_ref
@@ -101,8 +101,9 @@ impl Search<'_> {
             self.make_dead_letters(queue_ref, &mut messages, run);
         }
         // A message can be pending without ever having been delivered (`delivered_ms` is 0), because it was parked or
-        // had to wait for its turn in ordered delivery. Only such messages go through the group's filter. The others
-        // all count as kept: a handler may have done half of its work on them, so a newer filter must not drop them.
+        // had to wait for its turn in ordered delivery. Only such messages go through the group's filter. Messages that
+        // were delivered before count as kept: a handler may have done half of its work on them, so a newer filter must
+        // not drop them.
         let was_delivered = run.delivered_ms != 0;
         let verdicts = if was_delivered {
             self.with_verdicts(queue_ref, messages, vec![true; count])
@@ -135,8 +136,8 @@ impl Search<'_> {
     ) {
         let worker = self.worker;
         let why = format!("it was not acknowledged in {} attempts", run.attempts);
-        // A retry starts with the attempts that it has had (`reconsume_times`), which may already be at the limit.
-        // Require a higher count, so that it is delivered at least once more.
+        // A retry brings along its earlier attempts (`reconsume_times`), which may already be at the limit. Require
+        // more attempts than those, so that it is delivered at least once more.
         let is_exhausted = |message: &mut MessageView| {
             i64::from(run.attempts) > message.reconsume_times().into()
                 && worker.park_target(queue_ref, message).is_none()
