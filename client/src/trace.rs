@@ -25,7 +25,7 @@ use crate::producer::{Producer, ProducerBuilder, TransactionState};
 const QUEUE_CAPACITY: usize = 1024;
 /// Records are sent when their text reaches this size, or when the first has waited for `LINGER`.
 const FLUSH_BYTES: usize = 118_000;
-/// Limit of the message's keys, which must fit into its properties.
+/// The size limit for the keys of one trace message, which must fit into its properties.
 const MAX_KEYS_BYTES: usize = 24_000;
 const LINGER: Duration = Duration::from_millis(500);
 const MAX_MESSAGE_BYTES: usize = 128_000;
@@ -54,8 +54,8 @@ enum Item {
 }
 
 impl Tracer {
-    /// Starts to trace a group into `topic`, or into the default topic if that is empty. Ends when the tracer is
-    /// dropped.
+    /// Starts to trace a group into `topic`, or into the default topic if `topic` is empty. Tracing ends when the
+    /// tracer is dropped.
     pub(crate) fn start(
         core: &Arc<Core>,
         group: &str,

@@ -22,9 +22,9 @@ const UPLOAD_TIMEOUT: Duration = Duration::from_secs(5);
 const UPLOAD_AGAIN: &str = "upload again";
 
 impl Core {
-    /// After the first answer, waits only briefly for the others. Failures are logged, and the next heartbeat tries
-    /// again. Returns an error if all filter servers of a broker refuse the filter, because then no message of that
-    /// broker could be pulled.
+    /// Once one filter server has answered, waits only briefly for the others. Failures are logged, and the next
+    /// heartbeat tries again. Returns an error if all filter servers of a broker refuse the filter, because then no
+    /// message of that broker could be pulled.
     pub(crate) async fn upload_to_all(&self, upload: &FilterUpload) -> Result<()> {
         let Some(route) = self.routes.get(&upload.topic) else {
             return Ok(());
@@ -58,7 +58,7 @@ impl Core {
             .map(drop)
     }
 
-    /// Starts one *round* for each filter server, which uploads all current filters that the server needs.
+    /// Starts one *round* for each filter server. A round uploads all current filters that its server needs.
     ///
     /// A consumer may change its filter while a slow server is still busy with an earlier round, and the outdated
     /// filter must not overwrite the new one. So `self.uploads` runs one round at a time for each server, and a round
@@ -115,8 +115,8 @@ impl Core {
     }
 }
 
-/// Whether a filter server refuses the filter itself, or the account. False if the server is busy, cannot be reached,
-/// or is still compiling.
+/// Whether a filter server has refused the filter itself, or has denied access to the account. False if the server is
+/// busy, cannot be reached, or is still compiling.
 fn is_permanent_refusal(error: &Error) -> bool {
     error.is_access_failure()
         || matches!(

@@ -20,8 +20,8 @@ pub fn reserve(addr: SocketAddr) -> io::Result<TcpSocket> {
     Ok(socket)
 }
 
-/// The address at which other machines reach this one: that of the interface with the default route, else that of any
-/// interface other than loopback, IPv4 first. Loopback if there is no other.
+/// The address at which other machines reach this one. It is the address of the interface with the default route, or
+/// else of any interface other than loopback, preferring IPv4. Loopback is the last resort.
 pub fn own_ip() -> IpAddr {
     // The two destinations are reserved for documentation, so they normally match only the default route.
     source_ip_for("0.0.0.0:0", "192.0.2.1:9")
@@ -38,7 +38,7 @@ pub(crate) fn source_ip_for(bind_addr: &str, destination: &str) -> Option<IpAddr
     Some(socket.local_addr().ok()?.ip()).filter(|ip| !ip.is_unspecified())
 }
 
-/// For networks without a default route, such as those between containers.
+/// The address of any usable interface. Needed on networks without a default route, such as those between containers.
 fn interface_ip(is_in_family: fn(&IpAddr) -> bool) -> Option<IpAddr> {
     let interfaces = if_addrs::get_if_addrs().ok()?;
     let usable = interfaces.iter().filter(|interface| {

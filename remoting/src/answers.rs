@@ -191,9 +191,9 @@ impl Drop for Responder {
 pub struct DeferredAnswers {
     connection: Connection,
     requests: SmallVec<[RequestId; 4]>,
-    /// The number of requests that `promise` has counted as in flight, and whose answers are not prepared yet.
+    /// The number of requests that `promise` has announced, and whose answers are not prepared yet.
     promised: usize,
-    /// For the latency metrics: the codes of the answers, each with the number of consecutive answers that have it.
+    /// For the latency metrics: the answers' codes, run-length encoded as (code, count).
     codes: SmallVec<[(i32, u64); 1]>,
     frames: FrameBuffer,
     latency: DeferredLatency,
@@ -307,7 +307,8 @@ impl Drop for DeferredAnswers {
     }
 }
 
-/// Encodes an error in place of an answer that exceeds the frame limit. A one-way request gets nothing.
+/// Encodes an answer into `frames`. If it exceeds the frame limit, encodes an error instead. A one-way request gets
+/// nothing.
 fn push_command(
     frames: &mut FrameBuffer,
     connection: &Connection,
@@ -393,7 +394,7 @@ fn send_or_busy(connection: &Connection, frames: &mut FrameBuffer, to: &[Request
         push_refusal(frames, connection, *to, response::SYSTEM_BUSY, &remark);
     }
     let outbox_limit = connection.limits().outbox_bytes;
-    // The refusals are urgent, which exempts them from the budget.
+    // `true` marks the refusals as urgent, so they are queued even if the budget is used up.
     if connection
         .queue(frames, outbox_limit + BUSY_SLACK_BYTES, true)
         .is_err()

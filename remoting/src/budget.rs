@@ -16,7 +16,7 @@ impl Budget {
         }
     }
 
-    /// Reserves nothing if that would exceed the limit.
+    /// Returns false, and reserves nothing, if `bytes` would exceed the limit.
     pub(crate) fn try_reserve(&self, bytes: usize) -> bool {
         let before = self.used.fetch_add(bytes, Ordering::Relaxed);
         if before + bytes > self.limit {

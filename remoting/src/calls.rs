@@ -1,13 +1,14 @@
 //! The table of the calls on one connection.
 //!
 //! A caller adds a call with `begin`, and removes it with `poll` once it has ended, or with `forget`. The connection
-//! ends a call with its answer (`deliver_answers`), at its deadline (`expire_calls`), or when it closes (`end_all`). It
-//! has one timer, set to the earliest deadline; when that fires, all waiting calls are scanned for the next deadline.
+//! ends a call with its answer (`deliver_answers`), at its deadline (`expire_calls`), or when it closes (`end_all`).
+//! The connection has one timer, set to the earliest deadline. When the timer fires, all waiting calls are scanned for
+//! the next deadline.
 //!
-//! This module also detects a dead peer. Silence alone does not prove one, since the peer may have nothing to answer
-//! yet. Nor does a timeout, since one request may just be slow. So a peer is dead only if a call has timed out and
-//! nothing at all has arrived for a given time. Idle time does not count: if the last bytes came at 0 s and the next
-//! call began at 60 s, the silence is measured from 60 s.
+//! This module also detects a dead peer. Silence alone does not prove that a peer is dead, since the peer may have
+//! nothing to answer yet. Nor does a timeout, since one request may just be slow. So a peer is dead only if a call has
+//! timed out and nothing at all has arrived for a given time. Idle time does not count: if the last bytes came at 0 s
+//! and the next call began at 60 s, the silence is measured from 60 s.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::task::{Context, Poll, Waker};
@@ -45,7 +46,8 @@ pub(crate) struct CallDeadline {
 }
 
 /// A hash table whose size is a power of two; the low bits of a call's opaque select its slot. Opaques are consecutive,
-/// so a slot is occupied only if an old call still waits there. That opaque is skipped.
+/// so a new call finds its slot occupied only if an old call still waits there. The new call then takes the next
+/// opaque.
 #[derive(Default)]
 struct Table {
     slots: Vec<Option<Call>>,
@@ -53,7 +55,7 @@ struct Table {
     /// Calls without an outcome.
     waiting: usize,
     last_opaque: i32,
-    /// When the first call after the last received bytes began, in microseconds after `Calls::base`.
+    /// The start of the first call since bytes were last received, in microseconds after `Calls::base`.
     unanswered_since: u64,
     /// Set when a call has timed out: the time from which the peer's silence is measured, in the same unit.
     silent_since: Option<u64>,
@@ -77,7 +79,7 @@ impl Table {
         (slot.as_ref()?.opaque == opaque).then_some(slot)
     }
 
-    /// Doubles the table when half of it is occupied.
+    /// Returns an opaque whose slot is free. Doubles the table when half of it is occupied.
     fn free_opaque(&mut self) -> i32 {
         if self.occupied * 2 >= self.slots.len() {
             // Opaques with different low bits still differ when one more bit counts, so rehashing causes no collisions.
@@ -121,7 +123,8 @@ impl Table {
         Some(call)
     }
 
-    /// Returns the waker of the caller, or the outcome as `Err` if no call with this opaque waits.
+    /// Stores a call's outcome, and returns its caller's waker. If no call with this opaque waits, hands the outcome
+    /// back as `Err`.
     fn end(&mut self, opaque: i32, outcome: Outcome) -> Result<Option<Waker>, Outcome> {
         match self.slot_mut(opaque) {
             Some(Some(call)) if call.outcome.is_none() => {
@@ -209,7 +212,8 @@ impl Calls {
         self.table.lock().next_opaque()
     }
 
-    /// If the call still waits, its caller is woken when it ends. `None` means that there is no such call.
+    /// Takes the outcome of a call. If the call still waits, its caller is woken when it ends. `None` means that there
+    /// is no such call.
     pub(crate) fn poll(&self, opaque: i32, cx: &Context<'_>) -> Poll<Option<Outcome>> {
         let mut table = self.table.lock();
         match table.slot_mut(opaque) {
@@ -278,7 +282,7 @@ impl Calls {
         }
     }
 
-    /// Returns true if the peer must be considered dead.
+    /// Fails the calls whose deadline has passed. Returns true if the peer must be considered dead.
     pub(crate) fn expire_calls(
         &self,
         silence: Option<Duration>,
@@ -301,8 +305,8 @@ impl Calls {
             }
             table.waiting -= ended;
             self.waiting.store(table.waiting, Ordering::Relaxed);
-            // An earlier silence continues if nothing has arrived since. Otherwise a timeout starts a new one, counted
-            // from the first unanswered call or the last received bytes, whichever is later.
+            // An earlier silence continues if nothing has arrived since. Otherwise a timeout starts a new period of
+            // silence, counted from the first unanswered call or the last received bytes, whichever is later.
             let last_received = self.last_received.load(Ordering::Relaxed);
             let still_silent = table.silent_since.filter(|since| last_received <= *since);
             let newly_silent = (ended > 0).then(|| table.unanswered_since.max(last_received));
@@ -311,7 +315,7 @@ impl Calls {
                 since.saturating_add(u64::try_from(silence.as_micros()).unwrap_or(NEVER))
             });
             let dead = dead_at.is_some_and(|dead_at| dead_at <= self.micros_since_base(now));
-            // If the peer is silent but not yet dead, the timer must also fire at the moment when it would be.
+            // If the peer is silent but not yet dead, the timer must also fire when the silence reaches its limit.
             let next_check = next_check.min(dead_at.filter(|_| !dead).unwrap_or(NEVER));
             self.next_timeout_check.store(next_check, Ordering::Release);
             dead
@@ -320,7 +324,7 @@ impl Calls {
         dead
     }
 
-    /// Later calls fail at once.
+    /// Fails all waiting calls. Later calls fail at once.
     pub(crate) fn end_all(&self, reason: &CloseReason, error: impl Fn() -> CallError) {
         let mut wakers = Vec::new();
         {

@@ -27,7 +27,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(3);
 /// The timeout of a change. The leader's own timeout is shorter.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
-/// When the answer to a read is this late, the client checks whether another name server leads.
+/// When the answer to a read is this late, the client checks whether another name server has become leader.
 const LATE_AFTER: Duration = Duration::from_millis(100);
 
 /// How a [`CatalogClient`] reaches name servers.
@@ -101,7 +101,7 @@ impl RequestKind {
     }
 }
 
-/// A catalog that is staged at the name servers, and that no reader sees yet.
+/// A catalog that has been uploaded to the name servers, but that no reader sees yet.
 #[derive(Debug)]
 #[must_use = "a draft has no effect until it is published"]
 pub struct Draft(Staging);
@@ -118,7 +118,8 @@ impl CatalogClient {
         }
     }
 
-    /// Sets whether the brokers use access control, in which case the name servers that hold the catalog must too.
+    /// Sets whether the brokers use access control, in which case the name servers that hold the catalog must use it
+    /// too.
     #[must_use]
     pub fn needs_access_control(mut self, needs: bool) -> Self {
         self.needs_access_control = needs;
@@ -172,7 +173,8 @@ impl CatalogClient {
     }
 
     /// Uploads a whole new catalog as a draft, split into as many requests as its size needs. It takes effect with
-    /// `publish`. `version` is the new catalog's version, and `replaces` that of the existing catalog, if any.
+    /// `publish`. `version` is the new catalog's version, and `replaces` is the version of the existing catalog, if
+    /// any.
     ///
     /// # Errors
     /// [`Refusal`].
@@ -295,11 +297,11 @@ impl CatalogClient {
         }
     }
 
-    /// Queries all name servers concurrently, and also the leaders that they name. Gives up when each has answered or
-    /// failed once.
+    /// Queries all name servers concurrently, and also the leaders that they name. Gives up when every server has
+    /// answered or failed once, and none is the leader.
     ///
-    /// A server that has not answered yet may be a dead leader whose successor is being elected. So while any first
-    /// answer is outstanding, the followers are queried repeatedly.
+    /// A server that has not answered yet may be a dead leader whose successor is being elected. So as long as some
+    /// server has not answered once, the followers are queried repeatedly.
     async fn find_leader(&self) -> Result<Leader, Refusal> {
         let ask = |address: String, is_repeat: bool| async move {
             if is_repeat {
@@ -380,7 +382,7 @@ impl CatalogClient {
                  later) with enableControllerInNamesrv=true"
             );
         }
-        // This server may no longer lead.
+        // This server may no longer be the leader, so forget it.
         if [Reason::NoLeader, Reason::Unsupported, Reason::Uncertain].contains(&refusal.reason) {
             self.leader
                 .lock()

@@ -35,7 +35,8 @@ pub struct ClientConfig {
     pub backoff_min: Duration,
     pub backoff_max: Duration,
     /// The dead-peer timeout: the connection is closed when a call times out and the peer has sent nothing for this
-    /// long after a request. Must exceed a broker's long-poll time, and the time for which a broker may be busy.
+    /// long after a request. Must exceed a broker's long-poll time, and the longest time for which a broker may be
+    /// busy.
     pub silence: Duration,
     /// Encoding of all requests; `None`: each request states its own.
     pub serialize: Option<SerializeType>,
@@ -70,7 +71,7 @@ struct Inner {
     registry: Arc<Registry>,
     /// `None` if TLS is off.
     tls_connector: Option<Connector>,
-    /// Tried before TCP.
+    /// Opens a pipe to a server in this process. Tried before TCP.
     dialer: Option<Dialer>,
     /// Takes over connecting, for example to go through a gateway. It calls back into `Client::dial`.
     opener: OnceLock<Box<dyn Opener>>,
@@ -89,7 +90,7 @@ struct Peer {
 
 #[derive(Default)]
 struct ConnectState {
-    /// Consecutive failed attempts, not counting the first: how often the backoff has doubled.
+    /// How often the backoff has doubled: once for each failed attempt in a row, except the first.
     backoff_doublings: u32,
     lookups: DnsLookups,
 }
@@ -98,8 +99,8 @@ struct ConnectState {
 pub(crate) struct DnsLookups(HashMap<Arc<str>, DnsLookup>);
 
 /// A DNS lookup that may outlive the attempt that started it. It cannot be cancelled and occupies a blocking thread, so
-/// the next attempt waits for it instead of starting another. Otherwise an unresponsive DNS server would exhaust the
-/// threads that also write files.
+/// the next attempt waits for it instead of starting another. Otherwise an unresponsive DNS server would use up the
+/// blocking threads, which are also needed for writing files.
 #[derive(Default)]
 struct DnsLookup(Option<JoinHandle<(std::io::Result<Vec<SocketAddr>>, Instant)>>);
 
@@ -183,7 +184,8 @@ impl Client {
             Ok(connection) => {
                 let left = deadline.saturating_duration_since(Instant::now());
                 let mut outcome = connection?.call(request, left).await;
-                // Report the caller's limit: connecting may have left the request next to nothing of it.
+                // Name the caller's whole timeout in the error. After connecting, the request may have had only a small
+                // part of it.
                 if let Err(CallError::Timeout { timeout: limit, .. }) = &mut outcome {
                     *limit = timeout;
                 }
@@ -456,8 +458,8 @@ impl Inner {
 }
 
 /// Makes the kernel end the connection when the other machine has been unreachable for `timeout`. The kernel also
-/// applies this limit while a live peer's receive buffer is full, so it must exceed the time for which a busy peer may
-/// stop reading.
+/// applies this limit while a live peer's receive buffer is full, so `timeout` must exceed the time for which a busy
+/// peer may stop reading.
 fn enable_keepalive(stream: &TcpStream, timeout: Duration) -> std::io::Result<()> {
     let socket = socket2::SockRef::from(stream);
     // The kernel counts whole seconds.

@@ -49,8 +49,8 @@ pub(crate) struct ConnectionParams {
     pub(crate) limits: Arc<Limits>,
     pub(crate) budgets: Arc<Budgets>,
     pub(crate) request_encoding: RequestEncoding,
-    /// A peer that sends nothing for this long after a request is considered dead. `None`, on the server side: no
-    /// limit.
+    /// A peer that sends nothing for this long after a request is considered dead. On the server side this is `None`,
+    /// which means no limit.
     pub(crate) dead_peer_timeout: Option<Duration>,
     pub(crate) signer: Option<Arc<dyn RequestSigner>>,
     pub(crate) latencies: Option<Arc<Latencies>>,
@@ -58,6 +58,7 @@ pub(crate) struct ConnectionParams {
     pub(crate) requires_certificate: bool,
 }
 
+/// The client behind a gateway, as the gateway has reported it (see `introduction`).
 pub(crate) struct GatewayClient {
     pub(crate) address: SocketAddr,
     /// Whether this server trusts the gateway that has reported the address.
@@ -75,13 +76,14 @@ pub(crate) struct Shared {
     pub(crate) gateway_client: OnceLock<GatewayClient>,
     /// Frames queued by other tasks. Lock it before `close_reason`, and never together with `calls`.
     outbox: Mutex<FrameBuffer>,
-    /// Bytes in the task's own write buffer, which are no longer (or never were) in the outbox.
+    /// The number of bytes in the task's own write buffer. They wait to be written, but are not in the outbox.
     pub(crate) unwritten: AtomicUsize,
     pub(crate) waker: AtomicWaker,
     /// Set when the task has new work, so that it is woken only once for several frames.
     pub(crate) notified: AtomicBool,
     in_flight: AtomicUsize,
-    /// Read no more requests, and end when all are answered and all answers are written.
+    /// Set for a graceful shutdown: the task reads no more requests, and ends when it has written the answers to all of
+    /// them.
     pub(crate) draining: AtomicBool,
     pub(crate) received_bytes: AtomicU64,
     pub(crate) sent_bytes: AtomicU64,
@@ -136,8 +138,8 @@ impl Connection {
         self.shared.params.latencies.as_ref()
     }
 
-    /// The peer's address or, if the peer is a trusted gateway, that of the client behind it. Access control needs both
-    /// addresses, and must use `internal::source_of` instead.
+    /// The peer's address. If the peer is a trusted gateway, the address of the client behind it. Access control needs
+    /// both addresses, and must use `internal::source_of` instead.
     pub fn peer(&self) -> SocketAddr {
         match self.shared.gateway_client.get() {
             Some(client) if client.is_trusted => client.address,
@@ -165,7 +167,7 @@ impl Connection {
         self.shared.params.local
     }
 
-    /// Which of the server's addresses the peer connected to, counted from 0; 0 on the client side.
+    /// The index of the server's listening address to which the peer has connected. Always 0 on the client side.
     pub fn listener(&self) -> usize {
         self.shared.params.listener
     }
@@ -226,8 +228,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Must be called with the outbox locked: the task sets `closing` before it empties the outbox for the last time,
-    /// so that no frame is left behind.
+    /// Must be called with the outbox locked, so that no frame is queued on a closed connection and left behind. The
+    /// task sets `closing` before it empties the outbox for the last time.
     fn check_capacity(
         &self,
         outbox_bytes: usize,
@@ -392,7 +394,7 @@ impl Connection {
         sent
     }
 
-    /// Encoding of the peer's last request. A server's requests to this peer use the same.
+    /// Encoding of the peer's last request. A server's requests to this peer use the same encoding.
     pub fn peer_serialize(&self) -> SerializeType {
         SerializeType::from_byte(self.shared.peer_serialize.load(Ordering::Relaxed))
             .unwrap_or_default()
@@ -539,7 +541,7 @@ impl std::fmt::Debug for Connection {
     }
 }
 
-/// A request that has been queued. Resolves to its answer. If it is dropped before, the answer is ignored.
+/// A request that has been queued. Resolves to its answer. If it is dropped earlier, the answer is ignored.
 #[must_use = "the answer is lost unless this is awaited"]
 pub struct PendingCall {
     connection: Connection,

@@ -33,7 +33,7 @@ enum Piece {
 #[derive(Default)]
 pub struct FrameBuffer {
     /// The buffer into which heads are encoded and short bodies are copied. Its length is the sum of all
-    /// [`Piece::Heads`], which come after every [`Piece::Detached`].
+    /// [`Piece::Heads`]. In `pieces`, those come after every [`Piece::Detached`].
     heads: BytesMut,
     pieces: VecDeque<Piece>,
     len: usize,
@@ -143,7 +143,7 @@ impl FrameBuffer {
         }
     }
 
-    /// Moves everything from `other` to the end of this one. Copies short pieces only.
+    /// Moves everything from `other` to the end of this one. Only short pieces are copied.
     pub fn append(&mut self, other: &mut FrameBuffer) {
         if other.is_empty() {
             return;

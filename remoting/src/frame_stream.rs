@@ -81,8 +81,8 @@ impl FrameQueue {
         self.frames.is_empty()
     }
 
-    /// Whether the source of the frames has to pause: this queue is long, or the shared budget is used up. An empty
-    /// queue is never congested, so that every stream can make progress.
+    /// Whether the code that fills this queue has to pause, because the queue is long or the shared budget is used up.
+    /// An empty queue is never congested, so that every stream can make progress.
     pub fn is_congested(&self) -> bool {
         self.frames.len() >= Self::HIGH_WATERMARK
             || !self.is_empty() && self.budgets.queued.is_full()
@@ -147,7 +147,7 @@ impl FrameStream {
         self.written_bytes
     }
 
-    /// The next frame, as a slice of the read buffer. The end of the connection is an error too.
+    /// The next frame, as a slice of the read buffer. The end of the connection is returned as an error.
     pub fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Bytes>> {
         loop {
             let frame = self.reader.next_frame();
@@ -169,8 +169,8 @@ impl FrameStream {
         }
     }
 
-    /// Writes the queued frames. A write error discards them and is not returned: the caller can then still read the
-    /// peer's last frames, after which `poll_frame` reports the failure.
+    /// Writes the queued frames. After a write error the frames are discarded, and the error is not returned. So the
+    /// caller can still read the peer's last frames, and only then does `poll_frame` report the failure.
     pub fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         while !self.output.is_empty() {
             let mut slices = [IoSlice::new(&[]); MAX_SLICES];

@@ -20,8 +20,8 @@ pub fn verifies_clients(tls: &ServerTls) -> bool {
 
 /// Only the first introduction counts.
 ///
-/// Anyone may send this request without authentication. That is safe because the claimed address is marked as trusted
-/// only if the service trusts the sender as a gateway, and an untrusted address can only reduce permissions.
+/// Anyone may send this request without authentication. That is safe, because the claimed address is trusted only if
+/// the service trusts the sender as a gateway. An untrusted address can only reduce permissions.
 pub(crate) fn accept<S: Service>(service: &S, request: &Command, answers: &mut Answers<'_>) {
     let connection = answers.connection().clone();
     let client = request.ext.get(CLIENT_FIELD).unwrap_or_default();
@@ -32,8 +32,8 @@ pub(crate) fn accept<S: Service>(service: &S, request: &Command, answers: &mut A
             "an introduction needs the client's ip:port",
         );
     };
-    // The client's TLS connection ends at the gateway, so only the gateway can verify its certificate. It sends
-    // `CERTIFIED_FIELD` if it has done so.
+    // The client's TLS connection ends at the gateway, so only the gateway can verify the client's certificate. The
+    // gateway sends `CERTIFIED_FIELD` if it has done so.
     if connection.requires_certificate() && !request.ext.contains(CERTIFIED_FIELD) {
         let remark = "this server verifies the certificates of its clients, so the proxy must too: give it \
                       tls.server.need.client.auth=require and tls.server.authClient=true, and connect with TLS";

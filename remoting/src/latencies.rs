@@ -73,7 +73,7 @@ impl Latency {
     }
 }
 
-/// Codes without a name share the index after the last.
+/// The position of `code` in `table`. All unknown codes share the index just past the table's end.
 fn index_of(table: &[(i32, &str)], code: i32) -> usize {
     let found = table.binary_search_by_key(&code, |(code, _)| *code);
     found.unwrap_or(table.len())
@@ -85,8 +85,8 @@ fn name(table: &[(i32, &'static str)], index: usize) -> &'static str {
 
 impl Default for Latencies {
     fn default() -> Self {
-        // Each table gets one more index for unknown codes. The 4 are the combinations of the two flags, one-way and
-        // long poll.
+        // Each table gets one more index for unknown codes. The factor 4 counts the combinations of the two flags,
+        // one-way and long poll.
         let histogram_count = (request::ALL.len() + 1) * (response::ALL.len() + 1) * 4;
         Self {
             histograms: (0..histogram_count).map(|_| OnceLock::new()).collect(),

@@ -7,14 +7,15 @@
 //!
 //! Terms of this crate:
 //!
-//! - A *call* is an outgoing request that awaits its answer. The *opaque* is the correlation id that matches them, and
-//!   the *remark* is an answer's error text.
+//! - A *call* is an outgoing request that awaits its answer. The *opaque* is the correlation id that matches an answer
+//!   to its request, and the *remark* is an answer's error text.
 //! - A *read* is the batch of frames that one socket read returned.
 //! - The *outbox* is a connection's queue of frames to write. Any task may add to it, but only the connection's own
 //!   task uses the socket.
 //! - Two memory *budgets* are shared by all connections of a server or client: one for partly received frames, and one
 //!   for unwritten output.
 //! - A *pipe* takes the place of a socket between a client and a server in the same process.
+//! - A received request is *in flight* until it is answered. A *one-way* request gets no answer.
 //!
 //! ```
 //! use std::{sync::Arc, time::Duration};

@@ -14,7 +14,7 @@ pub struct Limits {
     pub max_frame_len: usize,
     /// Unanswered requests of one peer. Further ones are answered "system busy" (2).
     pub in_flight: usize,
-    /// Requests of this side to one peer that wait for an answer. Further ones fail.
+    /// This side's calls to one peer that wait for an answer. Further ones fail.
     pub calls: usize,
     /// Bytes that wait to be written to one peer. Further ones are refused.
     pub outbox_bytes: usize,

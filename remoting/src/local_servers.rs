@@ -1,6 +1,6 @@
 //! Maps the addresses that this process's servers advertise to the addresses on which they listen. An advertised
-//! address may work only from outside (as behind NAT), or lead to another server from here, so clients in the same
-//! process dial the listening socket instead.
+//! address may work only from outside, as behind NAT. From this machine it may even lead to another server. So clients
+//! in the same process dial the listening socket instead.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Weak};
@@ -22,8 +22,8 @@ impl LocalServer {
     /// Registers a listening socket. `is_advertised` tests whether an address is one that the server advertises.
     ///
     /// A server with access control passes its advertised IP address as `acl_ip`. If this machine has that address,
-    /// local clients dial it instead of loopback, so that they do not gain the permissions that address rules grant to
-    /// loopback.
+    /// local clients dial it instead of loopback, so that they do not gain the permissions that access rules grant to
+    /// loopback addresses.
     pub fn register(
         listening: SocketAddr,
         acl_ip: Option<IpAddr>,

@@ -35,8 +35,8 @@ pub async fn is_loopback_alias(address: &str) -> bool {
         && look_up(address).await.iter().any(IpAddr::is_loopback)
 }
 
-/// The source address that this machine uses to reach the first of `servers` that is not on loopback, preferring IPv4.
-/// Falls back to [`own_ip`].
+/// The source address that this machine uses to reach `servers`. Takes the first server that is not on loopback,
+/// preferring IPv4. Falls back to [`own_ip`].
 pub async fn own_ip_towards(servers: &[String]) -> IpAddr {
     let found = join_all(servers.iter().map(|server| look_up(server))).await;
     let remote = found.into_iter().flatten().filter(|ip| !ip.is_loopback());

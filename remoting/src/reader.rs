@@ -28,7 +28,7 @@ pub(crate) struct BudgetExhausted {
 
 pub(crate) struct Reader {
     buffer: BytesMut,
-    /// The pool's size class for the next buffer; follows how much the peer sends at a time.
+    /// The pool's size class for the next buffer. It adapts to how much the peer sends at a time.
     size_class: usize,
     small_reads: u8,
     /// Length of the incomplete frame at the front of the buffer, as far as known.
@@ -69,7 +69,7 @@ impl Reader {
             }
         } else if spare < missing || buffered < size / 4 && spare < size / 2 {
             // The rest of the frame does not fit, or little room is left and the buffered bytes are cheap to copy. Move
-            // them to a fresh buffer, one class larger if the frame exceeds this class.
+            // them to a fresh buffer, which is one size class larger if the frame exceeds the current size.
             let class = if self.next_frame_len > size {
                 self.size_class + 1
             } else {
@@ -112,8 +112,8 @@ impl Reader {
         Ok(())
     }
 
-    /// `read` bytes have arrived where there was room for `room`. A read that fills the buffer raises the size class of
-    /// later buffers, and many small reads in a row lower it.
+    /// Records that a read returned `read` bytes, where `room` bytes would have fitted. A read that fills the buffer
+    /// raises the size class of later buffers, and many small reads in a row lower it.
     pub(crate) fn record_read(&mut self, read: usize, room: usize) {
         if read == room {
             self.size_class = (self.size_class + 1).min(buffer_pool::LARGEST_CLASS);

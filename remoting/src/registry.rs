@@ -65,8 +65,8 @@ impl Registry {
             limits: self.limits.clone(),
             budgets: self.budgets.clone(),
             request_encoding: RequestEncoding::AsPeer,
-            // Servers do not limit how long a client is silent after a request: a healthy client may pause, or may
-            // not know the request. Heartbeats and the idle time find dead ones.
+            // Servers do not limit how long a client is silent after a request: a healthy client may pause, or may not
+            // know the request. Dead clients are found by missing heartbeats and by the idle timeout.
             dead_peer_timeout: None,
             signer: None,
             latencies: None,
@@ -78,7 +78,7 @@ impl Registry {
         self.entries.lock().len()
     }
 
-    /// `None` if the limit is reached.
+    /// `None` if the limit of connections is reached.
     pub(crate) fn add(self: &Arc<Self>, connection: &Connection) -> Option<RegistrationGuard> {
         let now = Instant::now();
         let mut entries = self.entries.lock();

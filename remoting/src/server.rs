@@ -1,5 +1,5 @@
 //! [`Server`]: a TCP server for RocketMQ's remoting protocol. It accepts connections within limits, runs a task for
-//! each that passes requests to a `Service`, and drains the connections at shutdown.
+//! each, which passes its requests to a `Service`, and drains the connections at shutdown.
 
 use std::io;
 use std::net::SocketAddr;
@@ -202,8 +202,8 @@ impl ServerHandle {
         self.counters.refused.load(Ordering::Relaxed)
     }
 
-    /// Stops accepting at once. Gives each connection up to `drain` to finish its requests, then closes the rest.
-    /// Returns how many were closed that way. The ports are free afterwards.
+    /// Stops accepting at once. Gives each connection up to `drain` to finish its requests, and then closes those that
+    /// are still open. Returns their number. The ports are free afterwards.
     pub async fn shutdown(&self, drain: Duration) -> usize {
         self.stop.cancel();
         let deadline = Instant::now() + drain;
@@ -290,8 +290,8 @@ impl<S: Service> Inner<S> {
                 "it has {limit} connections, no more are allowed (maxConnections)"
             )));
         };
-        // Checked after the registration, so that a shutdown either finds the connection or is noticed here. Otherwise
-        // the stopped service would go on answering this client.
+        // Checked after the registration, so that either a concurrent shutdown finds the connection in the registry, or
+        // this check sees the shutdown. Otherwise the stopped service would go on answering this client.
         if self.stop.is_cancelled() {
             return Err(io::ErrorKind::ConnectionRefused.into());
         }

@@ -20,8 +20,8 @@ pub trait Service: Send + Sync + 'static {
     /// Called when a connection is ready.
     fn open(&self, connection: &Connection) -> Self::Session;
 
-    /// Whether to trust a gateway at this address, so that [`Connection::peer`] returns the client address that it
-    /// claims.
+    /// Whether to trust a gateway at this address, so that [`Connection::peer`] returns the client address that the
+    /// gateway reports.
     fn trusts_gateway(&self, _gateway: IpAddr) -> bool {
         false
     }
@@ -57,9 +57,9 @@ pub trait Service: Send + Sync + 'static {
         std::future::ready(())
     }
 
-    /// Called after the answers of a read were offered to the socket. The place for work that the peer need not wait
-    /// for, such as waking threads. It may be called without a read, and is not called if writing fails or the
-    /// service panics. So do necessary work also in [`closed`](Self::closed), or when the session is dropped.
+    /// Called after the answers of a read were offered to the socket. Use it for work that the peer need not wait for,
+    /// such as waking threads. It may be called without a read. It is not called if writing fails or the service
+    /// panics, so work that must happen also belongs in [`closed`](Self::closed), or when the session is dropped.
     fn answers_written(&self, _session: &mut Self::Session) {}
 
     /// Called when the connection has ended. Nothing can be sent on it any more.
@@ -88,6 +88,7 @@ impl ServerRequests for NoServerRequests {
     }
 }
 
+/// Adapts `ServerRequests` to `Service`, so that client and server connections run the same task.
 pub(crate) struct ClientService(pub(crate) Arc<dyn ServerRequests>);
 
 impl Service for ClientService {

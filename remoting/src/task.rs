@@ -1,12 +1,12 @@
 //! The I/O task of one connection, on the server or client side. It splits the received bytes into frames, passes
-//! requests to the service and answers to the waiting calls, and then writes all output in one system call.
+//! requests to the service, delivers answers to the waiting calls, and then writes all output in one system call.
 //!
 //! The service is called in this order for each read:
 //!
 //! 1. `begin_of_read`.
-//! 2. For each request, `take_frame` with its raw bytes, and `request` with the parsed command if the service did not
-//!    take them. The service may answer at once, or collect the requests.
-//! 3. `end_of_read`, in which it processes the collected requests as a batch.
+//! 2. For each request, `take_frame` offers the raw bytes. If the service does not take them, `request` follows with
+//!    the parsed command. The service may answer at once, or collect the requests.
+//! 3. `end_of_read`, in which the service processes the collected requests as a batch.
 //! 4. `answers_written`, once the output was offered to the socket, for work that the peer need not wait for. This is
 //!    also called after writes without a read.
 
@@ -45,7 +45,7 @@ const YIELD_AFTER_BYTES: usize = 512 << 10;
 const MAX_DISCARDED_BYTES: usize = 1 << 20;
 /// After a shutdown, the peer has this long to read its last answers and to close the connection.
 const LINGER: Duration = Duration::from_secs(2);
-/// That wait ends sooner if the peer sends nothing for this long.
+/// The wait for `LINGER` ends sooner if the peer sends nothing for this long.
 const LINGER_IDLE_TIMEOUT: Duration = Duration::from_millis(250);
 
 pub(crate) struct Task<S: Service> {
@@ -60,8 +60,8 @@ struct Io {
     /// The output that the socket has not accepted yet: immediate answers, and frames taken from the outbox.
     output: FrameBuffer,
     latency_recorder: LatencyRecorder,
-    /// Answers of one read on their way to their calls, and the wakers of these calls. Kept to reuse the memory;
-    /// empty between reads.
+    /// The answers received in one read, until they are delivered to their calls, and the wakers of those calls. Both
+    /// are empty between reads, and are kept only to reuse their memory.
     #[expect(clippy::vec_box, reason = "each box goes on to its caller as it is")]
     received_answers: Vec<Box<Command>>,
     wakers: Vec<Waker>,
@@ -176,7 +176,7 @@ impl<S: Service> Task<S> {
             }
             if self.io.bytes_since_yield >= YIELD_AFTER_BYTES {
                 self.io.bytes_since_yield = 0;
-                // Other tasks may run for long, so the answers are written first.
+                // Other tasks may run for long, so write the answers before yielding.
                 let offered =
                     poll_fn(|cx| Poll::Ready(self.io.poll_write(&self.connection, cx))).await;
                 self.io.update_budget(&self.connection);
@@ -363,7 +363,7 @@ impl Io {
             Poll::Pending if self.output.len() < connection.limits().pause_bytes / 2 => {
                 Poll::Ready(Ok(()))
             }
-            // Frames queued meanwhile stay in the outbox and do not wake this task. Closing does.
+            // Frames queued meanwhile stay in the outbox and do not wake this task, but a request to close does.
             Poll::Pending => Poll::Pending,
         }
     }
@@ -375,8 +375,8 @@ impl Io {
             && connection.queued_bytes() == 0
     }
 
-    /// A server with unwritten output stops reading while that exceeds `pause_bytes`, or the shared budget is full.
-    /// During a shutdown, a connection reads only while its own calls await answers.
+    /// A server with unwritten output stops reading while that output exceeds `pause_bytes`, or while the shared budget
+    /// is full. During a shutdown, a connection reads only while its own calls await answers.
     fn may_read(&self, connection: &Connection) -> bool {
         if connection.shared.draining.load(Ordering::Acquire) && connection.calls() == 0 {
             return false;
@@ -512,8 +512,8 @@ impl Io {
         self.update_budget(connection);
     }
 
-    /// Ends the output, and discards requests until the peer closes or falls silent. If a request arrived at the closed
-    /// socket, the kernel would reset the connection and drop the answers that it has not sent yet.
+    /// Shuts down the write half, and discards requests until the peer closes or falls silent. If a request arrived at
+    /// the closed socket, the kernel would reset the connection and drop the answers that it has not sent yet.
     async fn linger(&mut self) {
         let _ = self.stream.shutdown().await;
         let mut unread = vec![0; buffer_pool::size_of_class(buffer_pool::SMALLEST_CLASS)];

@@ -31,12 +31,12 @@ pub use server::Acceptor;
 /// Which connections a server encrypts. (Clients have a setting of their own.)
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum TlsMode {
-    /// None. A connection that begins with a TLS handshake is closed.
+    /// No connection is encrypted. One that begins with a TLS handshake is closed.
     Disabled,
-    /// Those that begin with a TLS handshake; others stay plain.
+    /// Connections that begin with a TLS handshake are encrypted; others stay plain.
     #[default]
     Permissive,
-    /// All. A plain connection is closed.
+    /// All connections are encrypted. A plain connection is closed.
     Enforcing,
 }
 
@@ -107,7 +107,7 @@ pub struct ClientTls {
     /// `tls.client.trustCertPath`: the authorities that may sign certificates of servers, PEM.
     pub trust_cert_path: Option<PathBuf>,
     /// Whether the certificate must name the host of the connection. Java clients do not check this, and certificates
-    /// made for RocketMQ seldom name it.
+    /// made for RocketMQ seldom name the host.
     pub verify_host: bool,
 }
 

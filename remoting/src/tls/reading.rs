@@ -42,7 +42,8 @@ pub(crate) fn poll_read(
 }
 
 /// Reads from the socket once, and decrypts into `plaintext`. Does nothing unless `plaintext` has room for two records
-/// of maximum size. Reads only as much as is sure to fit, so that a connection needs no buffer of its own.
+/// of maximum size. Reads only as much as is sure to fit into `plaintext`, so that a connection needs no buffer of its
+/// own.
 fn read_records<Side>(
     socket: &mut TcpStream,
     session: &mut ConnectionCommon<Side>,

@@ -27,10 +27,10 @@ use crate::stream::Stream;
 
 /// First byte of a TLS connection; a plain frame begins with 0.
 const HANDSHAKE: u8 = 0x16;
-/// A port logs at most one client without TLS in this time, because such clients connect again and again.
+/// Within this time, a port warns about at most one client without TLS, because such clients connect again and again.
 const PLAIN_CLIENT_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Makes a [`Stream`] of each new connection.
+/// Turns each new TCP connection into a [`Stream`], with or without TLS.
 pub struct Acceptor {
     settings: ServerTls,
     is_grpc: bool,

@@ -3,8 +3,8 @@
 //!
 //! rustls 0.23 refuses such a ClientHello, and has no setting to allow it
 //! (<https://github.com/rustls/rustls/issues/2403>). So the extension is *masked*: its type is changed to one that
-//! rustls ignores. A wrapper around the transcript hash restores the real type, so that both sides authenticate the
-//! bytes that the client sent. Connections with a valid name, or without one, are unaffected.
+//! rustls ignores. Both sides hash the handshake's messages, and their hashes must agree. So a wrapper around that
+//! *transcript hash* restores the real type. Connections with a valid name, or without one, are unaffected.
 
 use std::io;
 use std::sync::{Arc, LazyLock};
@@ -33,7 +33,8 @@ pub(super) async fn read_record(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
     Ok(record)
 }
 
-/// Hides an invalid server name in a first record. If it returns true, the handshake needs the [`unmasking_provider`].
+/// Masks an invalid server name in a connection's first record. If this returns true, the handshake needs the
+/// [`unmasking_provider`].
 pub(super) fn mask_if_invalid(record: &mut [u8]) -> bool {
     let hello = record.get_mut(RECORD_HEADER_LEN..).unwrap_or_default();
     // Skip the five bytes before the name: the length of the name list (2), the name's type (1) and its length (2).

@@ -15,7 +15,7 @@ pub(super) struct AnyServer {
     provider: Arc<CryptoProvider>,
 }
 
-/// Accepts any certificate of a client, or none unless one is required.
+/// Accepts any certificate of a client. Also accepts a client without one, unless `required` is set.
 #[derive(Debug)]
 pub(super) struct AnyClient {
     provider: Arc<CryptoProvider>,
