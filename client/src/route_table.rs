@@ -39,7 +39,6 @@ pub(crate) struct CachedRoute {
     pub(crate) fetched_at: Instant,
 }
 
-/// Kept so that the tasks that waited for this fetch share its error.
 #[derive(Debug)]
 pub(crate) struct FailedFetch {
     pub(crate) ended: Instant,

@@ -26,7 +26,6 @@ use crate::filter::{Filter, FilterUpload, Subscription};
 use crate::stats::ConsumerFigures;
 use crate::trace::{TraceKind, Tracer};
 
-/// Everything that a builder collects before the consumer starts.
 pub(super) struct ConsumerSpec {
     pub(super) core: Arc<Core>,
     pub(super) group: String,

@@ -44,7 +44,6 @@ const BUDGET_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a pull keeps its budget reservation, so that a hung broker cannot starve the other queues.
 const RESERVATION_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What the fetch loops of all queues share.
 #[derive(Default)]
 pub(super) struct SharedFetchState {
     pub(super) filter_servers: FilterServers,
