@@ -26,25 +26,32 @@
 //! # Terms
 //!
 //! - *Plain mode* replaces RocketMQ's headings and codes by plain words. It applies if text goes to a terminal, and the
-//!   command was not typed by its RocketMQ name. All other output is what scripts parse.
+//!   command was not typed by its RocketMQ name. All other output keeps RocketMQ's form, because scripts parse it.
 //! - A *saved context* is a named profile of name servers, account and TLS settings. It is unrelated to `Context`, in
 //!   which a command runs.
 //! - A command's *target* is the broker or cluster that `-b` or `-c` selects.
 //! - A set that a command needs but cannot use is recorded as *unreached*. The command reports it and exits with
 //!   status 4, for an incomplete result.
-//! - The *proposer* is the master through which a change of the catalog is made. It validates the change, and proposes
-//!   it to the name servers.
-//! - A set is *active* if it takes new topics, and *retired* once it is removed from the cluster.
+//! - A set *joins* the catalog when its own settings are merged into it. From then on it *follows* the catalog: it
+//!   applies each change, and keeps a copy. A broker's *standing* says whether it does so.
+//! - The *proposer* is the master to which `mqadmin` sends a change of the catalog. It validates the change, and
+//!   proposes it to the name servers.
+//! - A set is *active* if it takes new topics, *draining* while its producers are moved away, and *retired* once it is
+//!   removed from the cluster.
+//! - A *site* is one installation of a cluster. It is *fenced*, that is closed to producers and consumers, when a
+//!   second site takes over.
 //! - Each set has its own *copy* of the settings of a topic or group. A *patch* changes only the given settings, while
 //!   a full update resets the others to their defaults.
 //! - *Attributes* are the free-form settings of a topic, group or account. A request sets one with `+key=value`, and
 //!   removes one with `-key`.
 //! - A topic's *order configuration*, such as `broker-a:4;broker-b:4`, is the fixed list of queues to which producers
 //!   map its keys. The name servers store it.
-//! - A *risk* is a harmful effect of a change that brokers accept: it loses messages, breaks their order, or does not
-//!   work as written.
-//! - A filter is *deployed* to the brokers as the next version of a name. An *attachment* applies it, or a `--where`
-//!   expression, to one group and topic.
+//! - A *risk* is a harmful effect of a change that brokers would not refuse: the change loses messages, breaks their
+//!   order, or does not work as written.
+//! - To *deploy* a filter is to store its module at the brokers, as the next version of that filter. An *attachment*
+//!   applies a deployed filter, or a `--where` expression, to one group and topic.
+//! - A message has two ids. The producer assigns one. The broker assigns the *offset id*, which encodes the broker's
+//!   address and a log offset.
 //! - A dead letter is *handled* once it has been replayed or discarded.
 //! - A *finding* is a problem that the diagnosis reports, with its reason and remedy.
 #![forbid(unsafe_code)]

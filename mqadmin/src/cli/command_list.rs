@@ -224,8 +224,8 @@ pub(crate) fn similar_flat_command(name: &str) -> Option<&'static str> {
     let aliases = ALIASES.iter().map(|(alias, _)| *alias);
     let known = || all().map(|spec| spec.name);
     let near = most_similar(name, known().chain(aliases)).and_then(find);
-    // Without a close match, suggest the shortest command that contains the typed name. One or two letters are too few
-    // for that.
+    // Without a close match, suggest the shortest command that contains the typed name. A name of one or two letters
+    // gets no such suggestion.
     let contains_name = |known: &&str| known.to_lowercase().contains(&name.to_lowercase());
     let shortest_containing = || {
         known()

@@ -13,7 +13,7 @@ use crate::syntax::command::{CommandSpec, Mode, is_command_specific};
 use crate::syntax::parse::parse;
 use crate::syntax::rocketmq_spellings::normalise;
 
-/// The words that other tools have for the same verb.
+/// Groups of words that mean the same verb, as other tools spell it.
 pub(crate) const SYNONYMS: &[&[&str]] = &[
     &["list", "ls"],
     &[
@@ -40,7 +40,7 @@ pub(crate) const SYNONYMS: &[&[&str]] = &[
 
 pub(crate) struct Invocation<'w> {
     pub(crate) spec: &'static CommandSpec,
-    /// What help and errors call the command: the noun and the verb, if those were typed.
+    /// The command's name in help and errors: the noun and the verb, if those were typed.
     pub(crate) name: String,
     pub(crate) words: &'w [String],
 }
@@ -69,7 +69,7 @@ impl Invocation<'_> {
             ))
     }
 
-    /// Whether a line with this first word names the command in the manner of RocketMQ's tool, as `topicList` does.
+    /// Whether `first_word`, the first word of the line, is the command's RocketMQ name, such as `topicList`.
     pub(crate) fn is_rocketmq_style(&self, first_word: &str) -> bool {
         let name = self.spec.name;
         name.eq_ignore_ascii_case(first_word)
@@ -123,8 +123,8 @@ pub(crate) fn resolve(line: &[String]) -> Option<Invocation<'_>> {
     if flat.check_syntax().is_ok() {
         return Some(flat);
     }
-    // If both readings reject the line, choose whose error to show: the verb's if a positional name follows, or if the
-    // verb was typed exactly and its error is not an unknown argument.
+    // If both readings reject the line, one error must be chosen. The verb's error is shown if a positional name
+    // follows. It is also shown if the verb was typed exactly, unless that error is an unknown argument.
     let is_exact = verb
         .spec
         .name

@@ -25,8 +25,8 @@ enum Suggestion {
     Command(&'static str),
 }
 
-/// Each suggestion, with the typed words that trigger it. A word in `SYNONYMS` runs its verb. These words are
-/// ambiguous, so their command is only suggested.
+/// Each suggestion, with the typed words that trigger it. Unlike the words in `SYNONYMS`, these are ambiguous, so their
+/// command is suggested instead of run.
 const RELATED: &[(Suggestion, &[&str])] = &[
     (
         Suggestion::Verb("list"),
@@ -91,7 +91,7 @@ const RELATED: &[(Suggestion, &[&str])] = &[
     ),
 ];
 
-/// Options that the verbs of a noun are often thought to have, and what to type instead.
+/// Options that users often guess for a noun's verbs, and what to type instead.
 struct OptionTip {
     noun: &'static str,
     guesses: &'static [&'static str],
@@ -220,7 +220,7 @@ pub(crate) fn unknown_command_lines(words: &[String]) -> Vec<String> {
     ]
 }
 
-/// Unless standard error is a terminal, uses the sentence of RocketMQ's `mqadmin`, which scripts expect.
+/// If standard error is not a terminal, uses the sentence of RocketMQ's `mqadmin`, which scripts expect.
 fn no_such_command(typed: &str) -> String {
     if std::io::stderr().is_terminal() {
         format!("Unknown command \"{typed}\".")
@@ -229,7 +229,7 @@ fn no_such_command(typed: &str) -> String {
     }
 }
 
-/// Replaces the parser's tips for an unknown option, if it is a common guess.
+/// Replaces the parser's tips for an unknown option, if `OPTION_TIPS` has that option.
 pub(crate) fn with_tip(command: &str, mut failure: Failure) -> Failure {
     if let Failure::Syntax(error) = &mut failure
         && error.kind() == ErrorKind::UnknownArgument
@@ -255,7 +255,7 @@ fn preferred_name(flat: &str) -> String {
     verb_for(flat).unwrap_or_else(|| flat.to_owned())
 }
 
-/// The command that is nearest to this verb of a noun, in meaning or in spelling.
+/// The command that is nearest to `word`, an unknown verb of `noun`, in meaning or in spelling.
 fn suggest_verb(noun: &Noun, word: &str) -> Option<String> {
     let noun_verbs = || noun.verbs.iter().map(Verb::word);
     let related = RELATED

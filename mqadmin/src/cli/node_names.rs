@@ -1,4 +1,4 @@
-//! Lets the name of a node stand for the address of its broker, in every command that takes one.
+//! Lets the user give a node's name wherever a command takes a broker's address.
 
 use minimq_protocol::body::ClusterInfo;
 
@@ -8,7 +8,7 @@ use crate::queries::cluster::ClusterState;
 /// The id that all commands give their argument for a broker.
 pub(super) const BROKER_ARGUMENT: &str = "broker";
 
-/// The broker's address, if `name` is that of a node.
+/// If `name` is the name of a node, returns the address of that node's broker.
 pub(super) async fn broker_of_named_node(
     cx: &Context,
     clusters: &ClusterInfo,
@@ -23,7 +23,7 @@ pub(super) async fn broker_of_named_node(
     if !may_be_node {
         return None;
     }
-    // What the search fails to reach is no failure of the command.
+    // Use a fresh context, so that a set that this search cannot reach is not reported as the command's failure.
     let state = ClusterState::read(&cx.fresh(), None).await.ok()?;
     let mut nodes = state.nodes().filter(|node| node.peer.is_some());
     Some(nodes.find(|node| node.name() == name)?.addr().to_owned())

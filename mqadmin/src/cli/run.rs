@@ -59,7 +59,7 @@ fn count_leading_options(words: &[&str]) -> usize {
         |option: &str| ["-n", "--namesrvAddr", "--context"].contains(&option);
     let mut rest = words;
     loop {
-        // Skip an option only if a word follows it, so that one is left for the command.
+        // Skip an option only if a word follows it, because the last word must remain as the command's name.
         rest = match rest {
             [option, _, _, ..] if selects_name_servers(option) => &rest[2..],
             ["--json", _, ..] => &rest[1..],
@@ -140,7 +140,7 @@ fn confirm_and_run(call: &Invocation<'_>, leading: &[String], is_rocketmq_style:
         if !is_rocketmq_style {
             precheck_report = precheck(call, &line, &matches)?;
         }
-        // What the command would delete does not exist, so there is nothing to confirm or run.
+        // The item to delete does not exist, so there is nothing to confirm or run.
         if precheck_report.has_found_nothing() {
             print(&precheck_report.to_string_in(form, false))?;
             return Ok(precheck_report);
@@ -165,7 +165,7 @@ fn confirm_and_run(call: &Invocation<'_>, leading: &[String], is_rocketmq_style:
 
 fn common_args(spec: &CommandSpec, matches: &ArgMatches) -> Result<CommonArgs, Failure> {
     let mut common = CommonArgs::from_arg_matches(matches)?;
-    // The `context` commands must work without a saved context, to repair a broken one.
+    // The `context` commands do not load the saved context, so that they can repair a broken one.
     if !nouns::context::NOUN.owns(spec) {
         common.load_context()?;
     }
@@ -262,8 +262,8 @@ fn execute(
         }
         let outcome = run_and_collect_warnings(call.spec, &cx, &matches).await.map(|report| finish_report(&cx, report));
         if outcome.as_ref().is_err_and(Failure::is_missing_route) {
-            // A topic also has no route while all its broker sets are down. Look for sets that are down, which records
-            // them as unreached. An error here would add nothing to the command's own.
+            // A topic also has no route while all its broker sets are down. So record the sets that are down as
+            // unreached. If that lookup fails too, the command's own error is enough.
             let _ = cx.record_all_unreached_sets(Needs::AnyMember).await;
         }
         // Print the unreached sets here: a command that has failed has no report to list them.
@@ -296,7 +296,7 @@ async fn run_and_collect_warnings(
         .with_failures(cx.reach.take_unreached()))
 }
 
-/// In a dry run, turns the report into one of the requests that would have been sent.
+/// In a dry run, replaces the report with a list of the requests that would have been sent.
 fn with_dry_run_plan(cx: &Context, report: Report) -> Report {
     if cx.dry_run {
         dry_run::dry_run_report(report, &cx.admin, &cx.planned_resizes.take())

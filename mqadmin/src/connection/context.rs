@@ -32,7 +32,8 @@ pub(crate) struct Context {
     pub(crate) client: Client,
     pub(crate) form: OutputFormat,
     pub(crate) dry_run: bool,
-    /// Whether the client has an account or a saved context, so that the name servers' addresses are not enough.
+    /// Whether the client uses an account or a saved context. A command line with only `-n` could then not reach this
+    /// cluster in the same way.
     pub(crate) needs_context: bool,
     /// The topics that a dry run would have resized. A resize does not appear among the dry run's recorded requests.
     pub(crate) planned_resizes: Rc<RefCell<Vec<String>>>,
@@ -57,7 +58,7 @@ impl Context {
         Self::connect_shared(Rc::new(common), tls).await
     }
 
-    /// A context with new connections, for which the files of the account and of TLS are read again.
+    /// A context with new connections. The account's and the TLS files are read again.
     pub(crate) async fn reconnect(&self) -> Result<Self, Failure> {
         let cx =
             Self::connect_shared(self.common.clone(), &TlsKeys::from_args(&self.common)?).await?;
@@ -88,9 +89,9 @@ impl Context {
         })
     }
 
-    /// Queries the name servers once before a command connects to an explicit broker address (option `-b`). From the
-    /// answer, the client learns whether it has to connect through a proxy, and which brokers belong to the cluster.
-    /// Errors are ignored, because the command may need no name server.
+    /// Queries the name servers once before a command runs, even if `-b` gives a broker's address. From the answer, the
+    /// client learns whether it has to connect through a proxy, and which brokers belong to the cluster. Errors are
+    /// ignored, because the command may need no name server.
     pub(crate) async fn discover(&self) -> Option<ClusterInfo> {
         given_name_servers(&self.common)?;
         self.admin.cluster_info().await.ok()
@@ -227,7 +228,7 @@ impl Context {
         }
         match first_failure {
             Some(failure) if successes.is_empty() => {
-                // Only one error is returned, so record the silent brokers for the command's final report.
+                // Only one error is returned, so record the brokers that did not answer for the command's final report.
                 for addr in unanswered {
                     self.reach.record_unanswered(addr);
                 }
@@ -311,13 +312,13 @@ impl Context {
         Ok(brokers)
     }
 
-    /// Records each set that lacks the kind of broker that `needs` names. For commands that choose their brokers in
-    /// another way.
+    /// Records as unreached each set that lacks the broker that `needs` asks for. For commands that do not choose their
+    /// brokers with `reachable`.
     pub(crate) async fn record_all_unreached_sets(&self, needs: Needs) -> Result<(), Failure> {
         self.reachable(None, needs).await.map(drop)
     }
 
-    /// Records each set of this topic's clusters that is down, because it may have the topic.
+    /// Records as unreached each set that is down in the topic's clusters, because that set may have the topic.
     pub(crate) async fn record_unreached_sets_of_topic(&self, topic: &str) -> Result<(), Failure> {
         let sets_in_route = match self.admin.topic_route(topic).await {
             Err(Error::TopicNotFound { .. }) => Vec::new(),
@@ -351,7 +352,7 @@ impl Context {
     }
 
     /// Records a set as unreached if it may have the topic but has not joined its cluster's catalog. Routes omit such a
-    /// set, whatever messages it has.
+    /// set even if it has messages.
     async fn record_if_outside_catalog(&self, set: &str, master: &str, topic: &str) {
         let report = self.admin.catalog_standing(master).await;
         if !report.is_ok_and(|report| report.standing == CatalogMembership::Outside) {

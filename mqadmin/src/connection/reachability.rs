@@ -26,8 +26,8 @@ pub(crate) struct Reach {
 }
 
 impl Reach {
-    /// Sets the command to suggest for unreached sets, instead of "repeat the command". Needed if the original would
-    /// mean something else later, as with a time relative to now. Call this before brokers are selected.
+    /// Sets the command to suggest for unreached sets, instead of "repeat the command". This is needed if the original
+    /// command would mean something else later, as a relative time does. Call this before brokers are selected.
     pub(crate) fn set_retry_command(&self, command: &str) {
         self.retry_advice
             .replace(Some(format!("Run `mqadmin {command}`")));
@@ -77,7 +77,8 @@ impl Reach {
         }
     }
 
-    /// Records the set of a broker that did not answer, if the command targets that set.
+    /// Records a broker's set as unreached because the broker did not answer. Does nothing unless the command targets
+    /// that set.
     pub(crate) fn record_unanswered(&self, addr: &str) {
         if let Some(set) = self.set_by_address.borrow().get(addr) {
             self.record_unreached(set, &format!("{addr} does not answer"));

@@ -92,7 +92,7 @@ impl Target {
             return Ok(None);
         };
         // A broker given as host:port must stay usable without a name server, so errors count as "no catalog". That is
-        // safe: if there is one, the broker forwards the change to it.
+        // safe: if a catalog exists, the broker itself forwards the change to it.
         let topology = if broker.contains(':') {
             match cx.admin.catalog_standing(broker).await {
                 Ok(report) if report.standing == CatalogMembership::Member => {
@@ -208,8 +208,8 @@ pub(crate) async fn cluster_or_only(cx: &Context, given: Option<&str>) -> Result
     }
 }
 
-/// The address of the only set's master, or of a slave if it has none. Fails if there are several sets, counting those
-/// that are down.
+/// The address of the only set's master, or of a slave if that set has no master. Fails if there are several sets,
+/// counting those that are down.
 pub(crate) async fn broker_of_only_set(cx: &Context) -> Result<String, Failure> {
     let info = cx.topology().await?.info;
     match Vec::from_iter(

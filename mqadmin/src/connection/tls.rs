@@ -1,6 +1,5 @@
-//! The TLS settings of `mqadmin`. They use the same `tls.*` keys as a server's configuration. In order of precedence,
-//! they come from the command-line options, the file of `--tls-config` or else a saved context, and environment
-//! variables.
+//! The TLS settings of `mqadmin`. They use the same `tls.*` keys as a server's configuration. Command-line options come
+//! first, then the file of `--tls-config` (without it, the saved context), and then environment variables.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -99,7 +98,8 @@ impl TlsKeys {
         })
     }
 
-    /// The keys for a saved context, which must work in any folder and without the variables of this shell.
+    /// The keys to store in a saved context. They must work in any folder, and without this shell's environment
+    /// variables.
     pub(crate) fn to_saved(&self) -> Result<BTreeMap<String, String>, Failure> {
         let client = self.client();
         let mut keys = BTreeMap::new();

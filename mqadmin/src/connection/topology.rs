@@ -1,6 +1,6 @@
 //! Reads the clusters and their broker sets. Name servers soon forget a set that is down, so where a cluster has a
-//! catalog, the catalog decides which sets exist. It is read from a broker's copy, because only administrators may read
-//! it at the name servers.
+//! catalog, the catalog decides which sets exist. A broker's copy of the catalog is used, because only administrators
+//! may read the catalog at the name servers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,13 +13,12 @@ use minimq_protocol::internal::catalog::sets::CatalogMembership;
 
 #[cfg_attr(test, derive(Default))]
 pub(crate) struct Topology {
-    /// The registered brokers. Each cluster's list of sets also has those that are down, unless an operator has retired
-    /// them.
+    /// The registered brokers. Each cluster's list of sets also includes the sets that are down but not retired.
     pub(crate) info: ClusterInfo,
     pub(crate) catalogs: Vec<CatalogView>,
 }
 
-/// What is known of the catalog of one cluster in which at least one master has joined it.
+/// What is known of a cluster's catalog. Exists only if at least one master has joined that catalog.
 #[derive(Clone)]
 pub(crate) struct CatalogView {
     pub(crate) cluster: String,
@@ -74,9 +73,9 @@ impl Topology {
 }
 
 impl CatalogView {
-    /// Asks all masters concurrently for their membership in the catalog (their "standing") and its list of sets. Takes
-    /// the first answer from a healthy member, so that an unreachable master causes no delay. `None` if no member
-    /// answers.
+    /// Asks all masters concurrently for their standing, and for the catalog's list of sets. Takes the first answer
+    /// from a healthy master that follows the catalog, so that an unreachable master causes no delay. `None` if no
+    /// master that follows it answers.
     async fn read(admin: &Admin, info: &ClusterInfo, cluster: String) -> Option<Self> {
         let brokers_of =
             |set: &String| info.broker_addr_table.get(set).map(|set| &set.broker_addrs);

@@ -70,7 +70,8 @@ impl Action {
     async fn confirmation_page(&self, site: &Site, fields: &Fields) -> Result<Markup, Failure> {
         let effect = preview_effect(self, site, fields).await?;
         let token = site.tokens.issue()?;
-        // A user and TLS come from the reader's context, which -n would switch off.
+        // Omit `-n` if an account or TLS is needed. Those come from the visitor's saved context, which `-n` would
+        // switch off.
         let name_servers =
             (!site.cx.needs_context).then(|| site.cx.client.name_servers().join(";"));
         let line = self
@@ -302,7 +303,7 @@ async fn reset_effect(
     Ok(effect)
 }
 
-/// The form of an action; if all required fields have values, the confirmation page.
+/// Shows an action's form, or its confirmation page if all required fields have values.
 pub(super) async fn show_form(site: &Site, path: &str, fields: &Fields) -> Result<Page, Failure> {
     let action = find(path)?;
     if !action.has_required_fields(fields) {

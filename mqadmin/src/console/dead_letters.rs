@@ -108,7 +108,8 @@ async fn letters_page(site: &Site, group: &str, fields: &Fields) -> Result<Page,
         Ok(selection) => selection,
         Err(failure) => return Ok(Page::failed_form(PATH, &failure, form)),
     };
-    // Taken before the letters are read, so that the bulk buttons leave out letters that arrive later.
+    // Take the time before reading the letters, so that the buttons that replay or discard all of them leave out later
+    // arrivals.
     let now = format!("{:.3}", Timestamp::now());
     let dead_letters = DeadLetters::fetch(cx, group).await?;
     let last_page = (MAX_LISTED_LETTERS / ROWS_PER_PAGE) as i64;
@@ -135,8 +136,8 @@ async fn letters_page(site: &Site, group: &str, fields: &Fields) -> Result<Page,
             &[&[("group", group)], &filter_params[..], &[extra_param]].concat(),
         )
     };
-    // The bulk buttons act only on letters stored before `now`. If the user has entered an end time, `filter_params`
-    // already has it, so this parameter is left empty, which omits it from the URL.
+    // Those buttons act only on letters stored before `now`. If the user has entered an end time, `filter_params`
+    // already has it. This parameter is then left empty, and so is omitted from the URL.
     let bulk_end_param = (
         "end",
         if fields.get("end").is_empty() {

@@ -133,7 +133,8 @@ fn render_findings(diagnosis: &Diagnosis, fields: &Fields) -> Markup {
 
 pub(super) async fn page(site: &Rc<Site>, fields: &Fields) -> Result<Page, Failure> {
     let diagnoses = &site.diagnoses;
-    // A page for one kind of finding keeps a stale result, because the user came to it from that result's overview.
+    // A page for one kind of finding does not start a new diagnosis. The user came to it from the overview of the last
+    // result, and expects the same findings.
     if diagnoses.needs_refresh() && fields.get("kind").is_empty() || !fields.get("again").is_empty()
     {
         start_diagnosis(site);

@@ -192,7 +192,8 @@ fn means_no_members(error: &Error) -> bool {
     matches!(error, Error::Refused { .. } | Error::GroupNotFound { .. })
 }
 
-/// Asking only the sets with the group's retry topic would not do: the group can have offsets and a lag on others too.
+/// One broker of every set. Asking only the sets with the group's retry topic is not enough: the group can have offsets
+/// and a lag at other sets too.
 async fn broker_of_each_set(cx: &Context) -> Result<Vec<String>, Failure> {
     let mut brokers = cx.list_brokers(None).await?;
     // Keep each set's first broker, which is its master if it has one.
@@ -253,7 +254,7 @@ fn lag_tiles(lag: &Lag, is_complete: bool) -> Markup {
     }
 }
 
-/// Data that cannot be read mostly becomes a notice, so that the rest is still shown.
+/// Most errors in reading data become notices, so that the rest of the page is still shown.
 pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let cx = &site.cx;
     let group = fields.required("name")?;

@@ -1,9 +1,9 @@
 //! `mqadmin console`: a web interface to the cluster. This file starts it, as a command or embedded in another program.
 //!
 //! `server` handles HTTP, `guard` decides whether to admit a request, `perform` makes changes to the cluster, and most
-//! other modules are pages. A page gets the `Site`, the console's state for one account, and the `Fields` of its query
-//! or form. An *action* is a change that the console offers. The *roster* lists the servers seen so far; one that is no
-//! longer registered is *missing*.
+//! other modules are pages. A page gets the `Fields` of its query or form, and a `Site`, which is the console's state
+//! for one account. An *action* is a change that the console offers. The *roster* lists the servers seen so far; a
+//! server that is no longer registered is *missing*.
 
 mod actions;
 mod clients;
@@ -191,7 +191,7 @@ impl Console {
     }
 
     /// As [`start_with`](Self::start_with), for a cluster with access control. Unless the console finds an account of
-    /// its own, visitors sign in with any account of the cluster, and have its rights.
+    /// its own, each visitor signs in with an account of the cluster, and has that account's rights.
     ///
     /// # Errors
     /// One sentence that says why the console did not start.
@@ -203,7 +203,7 @@ impl Console {
         Self::start_on(name_servers, (Ipv4Addr::LOCALHOST, port).into(), tls, true)
     }
 
-    /// Falls back to a free port if `bind` fails, and returns when the console's thread has its client. With
+    /// Falls back to a free port if `bind` fails, and returns once the console's thread has created its client. With
     /// `needs_login`, visitors sign in with their own accounts unless the console has one.
     pub(crate) fn start_on(
         name_servers: &str,

@@ -13,7 +13,7 @@ use crate::output::text;
 use crate::queries::ranking::Order;
 
 pub(super) const ROWS_PER_PAGE: usize = 50;
-/// How long a page waits for data that it can do without.
+/// How long a page waits for optional data.
 pub(super) const MAX_WAIT: Duration = Duration::from_secs(4);
 const REFRESH_INTERVAL_S: u32 = 10;
 const MAX_NOTICES: usize = 5;
@@ -69,7 +69,7 @@ impl Page {
 
     /// Adds a link that starts or stops automatic refreshes. It works on pages with an error too.
     pub(super) fn with_refresh_link(mut self, path: &str, fields: &Fields) -> Self {
-        // Keep exactly one leading slash: a browser would take an address that begins with // for another host.
+        // Keep exactly one leading slash: a browser would read a path that begins with // as another host's address.
         let path = format!("/{}", path.trim_start_matches(['/', '\\']));
         let params = fields.0.iter().map(|(name, value)| (&**name, &**value));
         // The query parameter `again` makes the diagnosis page start a new diagnosis, which a refresh must not repeat.

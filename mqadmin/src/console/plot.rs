@@ -54,7 +54,7 @@ fn max_connected_interval_ms(times: &VecDeque<i64>) -> i64 {
     median.saturating_mul(3)
 }
 
-/// Consecutive samples without a gap, each as its x coordinate and its value.
+/// Consecutive samples without a gap, each as (x coordinate, value).
 type Segment = Vec<(f64, f64)>;
 
 /// Splits a series into segments at missing values and at long pauses between samples.
@@ -140,8 +140,8 @@ fn format_value(value: f64) -> String {
     }
 }
 
-/// A plot with scales of values and times. Their labels are outside the drawing, which is stretched to the page's
-/// width.
+/// A plot with a value axis and a time axis. The labels are outside the drawing, because the drawing is stretched to
+/// the page's width.
 pub(super) fn plot(title: &str, times: &VecDeque<i64>, lines: &[Line<'_>]) -> Markup {
     let time_of_day = |ms: i64| {
         let time = text::time_or_na(ms);

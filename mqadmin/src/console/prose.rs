@@ -22,7 +22,7 @@ pub(super) fn without_log_details(message: &str) -> String {
     text
 }
 
-/// Escapes a text and shows spans between backticks as code. An unpaired backtick stays as it is.
+/// Escapes a text and shows the parts between backticks as code. An unpaired backtick stays as it is.
 pub(super) fn with_code_spans(text: &str) -> Markup {
     let pieces: Vec<&str> = text.split('`').collect();
     html! {

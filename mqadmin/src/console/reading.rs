@@ -102,7 +102,7 @@ pub(super) async fn update_roster(
     Ok(addresses)
 }
 
-/// The addresses of the masters that have just answered. Asking the others again would only delay a page.
+/// The addresses of the masters that have just answered. Asking the other masters again would only delay a page.
 fn reachable_masters(brokers: &[BrokerState]) -> Vec<String> {
     brokers
         .iter()

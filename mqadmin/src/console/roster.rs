@@ -75,8 +75,8 @@ impl Roster {
         }
         let mut newcomers: Vec<&Server> = registered.difference(&self.registered).collect();
         newcomers.retain(|server| self.missing.remove(*server).is_none());
-        // Each server that was never seen replaces one missing server of its pool: a server in a container may come
-        // back with another address.
+        // Each new server replaces one missing server of its pool, because a server in a container may come back with
+        // another address.
         for (pool, _) in newcomers {
             let replaced = self.missing.keys().find(|(other, _)| other == pool);
             if let Some(replaced) = replaced.cloned() {

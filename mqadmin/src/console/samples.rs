@@ -26,7 +26,7 @@ fn push_bounded<T>(values: &mut VecDeque<T>, value: T) {
 pub(super) struct LagHistory(BTreeMap<String, Series>);
 
 impl LagHistory {
-    /// Adds a sample. A new series is first padded with `previous_samples` gaps.
+    /// Adds a sample. A new series first gets `previous_samples` empty values.
     fn add(&mut self, previous_samples: usize, current_lags: &BTreeMap<String, i64>) {
         let new_series = current_lags
             .iter()
@@ -98,8 +98,8 @@ fn rates(before: &Totals, now: &Totals, elapsed_ms: i64) -> Option<(f64, f64)> {
     Some((incoming, outgoing))
 }
 
-/// The values that the history takes from one reading of the cluster's statistics. If a master did not answer, the sums
-/// over all masters are omitted, because they would be too low.
+/// The values of one `StatsSnapshot` that the plots need. If a master did not answer, the sums over all masters are
+/// omitted, because they would be too low.
 #[derive(Default)]
 pub(super) struct Sample {
     time_ms: i64,
@@ -110,7 +110,7 @@ pub(super) struct Sample {
 }
 
 impl Sample {
-    /// A moment at which nothing could be read.
+    /// A sample for a moment at which nothing could be read.
     pub(super) fn empty(time_ms: i64) -> Self {
         Self {
             time_ms,

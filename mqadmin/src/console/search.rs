@@ -26,7 +26,7 @@ const MAX_QUEUES: usize = 1024;
 /// The live tail examines at most `TAIL_LIMIT` messages every `TAIL_INTERVAL_S` seconds.
 const TAIL_LIMIT: i64 = 10_000;
 const TAIL_INTERVAL_S: u32 = 2;
-/// The number of messages on a topic's page.
+/// How many of its newest messages a topic's page shows.
 const NEWEST_COUNT: usize = 5;
 /// The query fields that select messages, other than by time.
 const FILTER_PARAMS: [&str; 7] = ["topic", "broker", "queue", "tag", "sql", "where", "text"];
@@ -124,8 +124,8 @@ pub(super) async fn search_queues(site: &Site, fields: &Fields) -> Result<Search
     )
     .await?;
     let searched = already_searched.saturating_add(found.searched);
-    // The URL that continues the scan. An automatic step carries the count of searched messages along; the "older" link
-    // passes none, and so gets the full limit again.
+    // The URL that continues the scan. An automatic step passes on the count of searched messages. The "older" link
+    // passes no count, so its search gets the full limit again.
     let continuation_url = |searched: &str| {
         let search_params = ["since", "before", "limit"].map(|name| (name, fields.get(name)));
         let cursor_params = [("resume", &*found.resume), ("searched", searched)];

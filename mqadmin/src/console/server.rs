@@ -23,7 +23,8 @@ const MAX_REQUESTS: usize = 64;
 const MAX_FORM_BYTES: usize = 1 << 20;
 /// Limit for reading a request and answering it.
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(120);
-/// Delay after an error of `accept` (for example too many open files), and before wrong credentials are refused.
+/// The delay after an error of `accept` (for example too many open files). Also the delay before wrong credentials are
+/// refused.
 const BACKOFF: Duration = Duration::from_millis(500);
 
 /// Pages have no scripts, load nothing from other sites, and cannot be embedded in other pages.

@@ -96,7 +96,7 @@ impl Change {
         }
     }
 
-    /// The page to return to: that of the topic or group after an edit, and the list after a deletion.
+    /// The page to return to: the topic's or group's page after an edit, and the list after a deletion.
     pub(super) fn back_url(self, fields: &Fields) -> String {
         let (noun, name) = (self.noun(), fields.get(self.noun()));
         match self.is_edit() {

@@ -16,7 +16,7 @@ use super::tokens::Tokens;
 use crate::connection::context::Context;
 use crate::output::text;
 
-/// A plot needs two samples, so the second one comes early.
+/// The delay of the second sample. It is short because a plot needs two samples.
 const FIRST_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) struct Site {

@@ -43,7 +43,7 @@ fn with_policies(users: Vec<UserInfo>, acls: Vec<AclInfo>) -> Vec<User> {
     users.collect()
 }
 
-/// One row for each user, or several if brokers differ.
+/// One row for each user, or several rows if brokers define the user differently.
 fn merge_answers(answers: Vec<(&str, Vec<User>)>) -> Vec<Row<'_>> {
     let mut by_name = BTreeMap::<String, Vec<Row<'_>>>::new();
     for (addr, users) in answers {

@@ -14,7 +14,7 @@ pub(crate) enum Cause {
     Certificate,
     /// An address leads to a broker of another cluster. The error names the remedy.
     WrongBroker,
-    /// Only a name server without a majority is left. The error names the remedy.
+    /// The only name server that still answers has lost its majority. The error names the remedy.
     LoneNameServer,
     AccessControlOff,
     /// Access control has refused a user of ACL 2.0, RocketMQ 5's scheme of users and policies.
@@ -32,8 +32,8 @@ pub(crate) enum Cause {
     Missing(Item),
     /// A broker cannot read its archive.
     ArchiveUnreadable,
-    /// The site is fenced. The remark names the remedy. `RefusalKind::Fenced` does not cover all such errors: a send
-    /// that the fence stops only at the store's gate is refused as `NotMaster`.
+    /// The site is fenced. The remark names the remedy. `RefusalKind::Fenced` does not cover all such errors: if a send
+    /// gets as far as the store before the fence stops it, it is refused as `NotMaster`.
     Fenced,
 }
 
@@ -107,7 +107,7 @@ impl Cause {
 }
 
 impl Item {
-    /// The item of which a remark says "not exist" or "not online".
+    /// Which kind of item is meant by a remark that ends with "not exist" or "not online".
     fn missing_in(remark: &str) -> Option<Self> {
         let remark = remark.trim_end_matches('!');
         let is_offline = remark.ends_with("not online");

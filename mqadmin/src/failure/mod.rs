@@ -63,7 +63,7 @@ pub(crate) enum Failure {
     Client(#[from] Error),
     #[error(transparent)]
     Catalog(#[from] Refusal),
-    /// A file or the terminal failed.
+    /// Reading or writing a file or the terminal has failed.
     #[error("{what}: {source}")]
     Io {
         what: String,
@@ -96,7 +96,8 @@ impl Failure {
         }
     }
 
-    /// A command that has not reached all broker sets cannot know that an item does not exist.
+    /// Turns "not found" into `NotFoundSoFar`. A command that has not reached all sets cannot know that an item does
+    /// not exist.
     pub(crate) fn into_inconclusive(self) -> Self {
         match self {
             Self::NotFound(text) => Self::NotFoundSoFar(text),
@@ -105,7 +106,7 @@ impl Failure {
         }
     }
 
-    /// Whether the name servers know no such topic or group, which they also say while its brokers are down.
+    /// Whether the name servers know no such topic or group. They give the same answer while its brokers are down.
     pub(crate) fn is_missing_route(&self) -> bool {
         let error = match self {
             Self::Client(Error::SendFailed { source, .. }) => &**source,
@@ -217,7 +218,7 @@ fn with_addr(text: String, addr: &str) -> String {
 }
 
 /// Classifies a client error. This does not use [`Error::kind`], because scripts rely on exit statuses that differ from
-/// it: a topic that is closed to the request counts as refused, and an offline group as not found.
+/// it: a topic whose permission forbids the request counts as refused, and an offline group counts as not found.
 fn classify_client_error(error: &Error) -> FailureKind {
     match error {
         Error::NoNameServer | Error::Invalid { .. } | Error::Name(_) | Error::Message { .. } => {

@@ -45,7 +45,7 @@ pub(crate) fn without_next_attempt(text: &str) -> String {
     without_spans(text, ", next attempt in ", " ms")
 }
 
-/// Removes each span that begins with `start` and ends with `end`.
+/// Removes each part of `text` that begins with `start` and ends with `end`.
 pub(crate) fn without_spans(text: &str, start: &str, end: &str) -> String {
     let mut pieces = text.split(start);
     let mut shorter = pieces.next().unwrap_or_default().to_owned();

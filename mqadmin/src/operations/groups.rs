@@ -132,7 +132,7 @@ impl GroupUpdate<'_> {
             None => target.masters(cx).await?,
         };
         let copies = &Copies::<FullGroup>::read(cx, &brokers, name).await;
-        // Refuse a patch if the only copy may be at a master that was not reached.
+        // Refuse a patch if the group's settings may exist only at a master that was not reached.
         if patch && catalog.is_none() {
             copies.refuse_blind_patch(&format!("group {name}"))?;
         }
@@ -183,7 +183,8 @@ pub(crate) struct GroupDeleted {
     pub(crate) failures: Vec<String>,
 }
 
-/// Deletes a group at each master of the target, and in a whole cluster also its retry and dead-letter topics.
+/// Deletes a group at each master of the target. If the target is a whole cluster, also deletes the group's retry and
+/// dead-letter topics.
 pub(crate) async fn delete_group(
     cx: &Context,
     target: &Target,

@@ -24,7 +24,7 @@ pub(crate) struct OffsetChange {
 pub(crate) struct Position<'p> {
     pub(crate) group: &'p str,
     pub(crate) queue: MessageQueue,
-    /// The offsets at which the group can be said to be: from its committed offset to the offset of its next message.
+    /// The offsets that count as the group's position: from its committed offset to the offset of its next message.
     /// They differ if the messages in between do not match its filter, or have expired.
     current: RangeInclusive<i64>,
     /// The queue's minimum and maximum offsets.
@@ -35,7 +35,8 @@ pub(crate) struct Position<'p> {
 }
 
 impl<'p> Position<'p> {
-    /// What a connected member reports takes precedence, because the broker learns its progress seconds later.
+    /// Reads the position. A connected member's report takes precedence over the broker's, because the broker learns of
+    /// the member's progress seconds later.
     pub(crate) async fn read(
         cx: &Context,
         group: &'p str,

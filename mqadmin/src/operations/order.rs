@@ -1,5 +1,5 @@
-//! Finds the changes that can break the order of messages. Producers map a key to one of all writable queues of a
-//! topic, so any change of that list moves keys to other queues.
+//! Finds the changes that can break the order of messages. Producers map a key to a position in the list of a topic's
+//! writable queues, so any change of that list moves keys to other queues.
 
 use std::collections::{BTreeMap, BTreeSet};
 

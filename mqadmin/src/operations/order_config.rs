@@ -19,7 +19,7 @@ pub(crate) enum OtherSets {
     Remove,
 }
 
-/// Name servers store only entries of this form.
+/// Parses the entries `SET:QUEUES`. Name servers store no other form.
 pub(crate) fn parse_order_config(order_config: &str) -> impl Iterator<Item = (&str, i32)> {
     order_config.split(';').filter_map(|part| {
         let (set, queues) = part.split_once(':')?;
@@ -27,8 +27,8 @@ pub(crate) fn parse_order_config(order_config: &str) -> impl Iterator<Item = (&s
     })
 }
 
-/// Returns the configuration with new queue counts. Existing entries keep their order, which decides the queue of a
-/// key.
+/// Returns the configuration with new queue counts. Existing entries keep their order, because it decides which queue a
+/// key maps to.
 pub(crate) fn with_queues(
     order_config: &str,
     mut write_queues: WriteQueues<'_>,
@@ -42,11 +42,10 @@ pub(crate) fn with_queues(
     Vec::from_iter(new.iter().map(|(set, count)| format!("{set}:{count}"))).join(";")
 }
 
-/// Checks that a configuration names only queues that exist. Producers follow it regardless, so sends to other queues
-/// would fail.
+/// Checks that a configuration names only queues that exist. Producers would send to any queue that it names, and fail.
 ///
-/// A mismatch is an error if the catalog lists the topic's queues. With only the route to go by, it is a warning,
-/// because a set may just be down.
+/// A mismatch is an error if the catalog lists the topic's queues. If only the route is known, it is a warning, because
+/// a set may just be down.
 pub(crate) async fn check_queues(
     cx: &Context,
     topic: &str,

@@ -114,7 +114,7 @@ impl Risk {
         )
     }
 
-    /// The path of the setting that causes the risk, below its topic or group in a cluster file.
+    /// The YAML keys, below the topic or group in a cluster file, of the setting that causes the risk.
     pub(crate) fn setting_path(&self) -> &'static [&'static str] {
         match self {
             Self::UnreadQueues { .. } | Self::MovedKeys { .. } | Self::StillPaused => {

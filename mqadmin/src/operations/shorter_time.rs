@@ -28,8 +28,8 @@ pub(crate) async fn current_hours_if_shortened(
     if let Some(before) = reserve_hours(topic).filter(|before| new_hours.max(0) < *before) {
         return Ok(Some(before));
     }
-    // The current retention may also come from the broker's configuration or its archive, so ask the broker. Its
-    // preview counts, in `topics`, the topics whose retention would get shorter.
+    // The current retention may also come from the broker's configuration or its archive, so ask the broker. In its
+    // preview, `topics` is the number of topics whose retention would get shorter.
     let change = format!("+reserve.time={new_hours}");
     match cx
         .admin
@@ -59,7 +59,8 @@ where
     })
 }
 
-/// Asks for confirmation if a broker's own value of `key` is shorter than that of the catalog, which is to be removed.
+/// Called before the retention `key` is removed from the catalog, so that each broker's own value applies again. Asks
+/// for confirmation if such a value is shorter.
 pub(crate) async fn confirm_unset(
     cx: &Context,
     brokers: &[String],
@@ -104,7 +105,7 @@ fn is_previewed(cx: &Context) -> bool {
     cx.dry_run || confirmation::should_ask(&cx.common)
 }
 
-/// A dry run gets the question as a warning.
+/// In a dry run, only warns instead of asking.
 fn show_and_ask(cx: &Context, details: &[String], summary: &str) -> Result<(), Failure> {
     if cx.dry_run {
         cx.reach.warn(format!("{}. {summary}", details.join("; ")));

@@ -70,9 +70,8 @@ impl<T: NamedConfig> Copies<T> {
             .any(|answer| matches!(answer, Ok(None)))
     }
 
-    /// Fails if no copy was found, but an unreachable set may have one. A partial update (patch) would then create the
-    /// topic or group with defaults instead of that set's settings, and repeating the command later would not correct
-    /// that.
+    /// Fails if no copy was found, but an unreachable set may have one. A patch would then create the topic or group
+    /// with defaults instead of that set's settings, and repeating the command later would not correct that.
     pub(super) fn refuse_blind_patch(&self, what: &str) -> Result<(), Failure> {
         if self.is_absent_at_a_target() && self.any_copy().is_none() && !self.is_complete {
             return Err(Failure::NotFoundSoFar(format!(
@@ -105,8 +104,8 @@ impl<T: NamedConfig> Copies<T> {
                     .or_insert_with(|| value.clone());
             }
         }
-        // Drop the removal of a key that only other sets still have, so that a command that missed a set can be
-        // repeated. If no set has the key, it may be mistyped, so keep the removal for the broker to reject.
+        // If this master lacks a key but other sets still have it, drop its removal. A command that missed a set can
+        // thus be repeated. If no set has the key, it may be mistyped, so keep the removal for the broker to reject.
         changes.retain(|prefixed_key, _| {
             let Some(key) = prefixed_key.strip_prefix('-') else {
                 return true;
@@ -118,7 +117,7 @@ impl<T: NamedConfig> Copies<T> {
     }
 }
 
-/// The master's address for each set of the targets' cluster that is not a target. `None` for a set without a master.
+/// For each other set of the targets' cluster, its master's address, or `None` if it has no master.
 async fn other_masters(cx: &Context, targets: &[String]) -> Vec<Option<String>> {
     // Errors are ignored: a command that names a broker by its address must work without a name server.
     let info = cx

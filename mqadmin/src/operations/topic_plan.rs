@@ -103,7 +103,7 @@ impl TopicPlan<'_> {
         for (set, before) in self.before {
             risks.extend(self.shorter_retention_risk(cx, set, before).await);
         }
-        // Users may expect a newly set -1 or 0 to mean "for ever", but both mean the broker's default.
+        // Users who set -1 or 0 may expect it to mean "for ever", but both mean the broker's default.
         if let Some(hours @ (-1 | 0)) = self.retention_hours
             && self
                 .before
@@ -167,7 +167,8 @@ impl TopicPlan<'_> {
         {
             return old_hours.map(|old_hours| Risk::ShorterRetention { old_hours });
         }
-        // The master could not be asked. The change is known to be safe only if it raises an explicit retention.
+        // The master could not be asked. The change is known to be safe only if it raises a retention that the topic
+        // sets itself.
         let is_longer = reserve_hours(before).is_some_and(|old| (1..hours).contains(&old));
         (!is_longer).then(|| Risk::UnknownRetention { set: set.clone() })
     }

@@ -153,9 +153,9 @@ impl TopicUpdate<'_> {
         topic
     }
 
-    /// A patch starts from that broker's copy, or else from any other. A full update starts from the defaults, except
-    /// that a priority topic that exists only at other sets starts from their copy: each queue is one priority, so all
-    /// sets need the same number.
+    /// A patch starts from the copy at `addr`, or else from any other copy. A full update starts from the defaults. The
+    /// exception is a priority topic that exists only at other sets, which starts from their copy: each queue is one
+    /// priority, so all sets need the same number of queues.
     fn planned(&self, copies: &Copies<FullTopic>, addr: &str) -> Result<TopicConfig, Error> {
         let base = if self.patch {
             copies.at(addr)?.or(copies.any_copy())
@@ -303,7 +303,7 @@ impl TopicUpdate<'_> {
         Ok(planned)
     }
 
-    /// Refuses to remove read queues that hold messages if no group has read the topic yet. Brokers make this check
+    /// If no group has read the topic yet, refuses to remove read queues that hold messages. Brokers make this check
     /// only for the groups that they know.
     async fn check_unread_queues(&self, cx: &Context, masters: &[String]) -> Result<(), Failure> {
         if self.patch && self.read_queues.is_none() {
@@ -372,8 +372,8 @@ impl TopicUpdate<'_> {
     }
 
     /// Decides what to do with the order configuration; `None` leaves it alone. `adds_sets` means that an existing
-    /// topic is extended to further sets. Fails if the name servers would refuse the step, so that this shows before
-    /// the topic is changed.
+    /// topic is extended to further sets. If the name servers would refuse the step, fails now, before the topic is
+    /// changed.
     async fn plan_order_step(
         &self,
         cx: &Context,
@@ -424,7 +424,7 @@ impl TopicUpdate<'_> {
         )?;
         self.check_unread_queues(cx, &brokers).await?;
         if patch {
-            // Refuse a patch if the only copy may be at a master that was not reached.
+            // Refuse a patch if the topic's settings may exist only at a master that was not reached.
             copies.refuse_blind_patch(&format!("topic {name}"))?;
         }
         self.check_risks_at(cx, copies, &brokers).await?;
@@ -442,7 +442,7 @@ impl TopicUpdate<'_> {
         };
         let (done, failures) = cx
             .fan_out(&brokers, |addr| {
-                // A master that lacks the topic also gets the attributes that it has at the other sets.
+                // A master that lacks the topic also gets the attributes that the topic has at the other sets.
                 let changes = copies.attribute_changes(addr, requested.as_ref(), |topic| {
                     topic.extras.attributes.as_ref()
                 });
@@ -537,7 +537,7 @@ async fn set_order(
     })
 }
 
-/// Checks changes of attributes, and turns a `reserve.time` such as `30d` into the hours that brokers take.
+/// Validates attribute changes, and converts a `reserve.time` such as `30d` to hours, the unit that brokers expect.
 fn normalize_reserve_time(changes: &str) -> Result<String, Failure> {
     const KEY: &str = "+reserve.time";
     let parsed = attribute_changes(changes).map_err(Failure::Usage)?;

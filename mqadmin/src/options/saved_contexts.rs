@@ -1,4 +1,4 @@
-//! Each saved context is a JSON file in the user's configuration folder that only its owner can read.
+//! Each saved context is a JSON file in the user's configuration folder. Only its owner can read the file.
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, OpenOptions};
@@ -135,8 +135,8 @@ impl ContextFolder {
             .map_err(cannot("write", path.display()))
     }
 
-    /// Replaces a file atomically. Unlike the shared `atomic_file` helper, this leaves no backup that would keep a
-    /// replaced secret.
+    /// Replaces a file atomically. Unlike the shared `atomic_file` helper, this leaves no backup file, in which a
+    /// replaced secret would survive.
     fn write(&self, path: &Path, text: &str) -> io::Result<()> {
         DirBuilder::new()
             .recursive(true)

@@ -10,7 +10,7 @@ use crate::output::time_zone::zone;
 /// Value in requests for resetting offsets that means "the end of the queue".
 pub(crate) const LATEST: i64 = -1;
 
-/// Numbers that are refused as times. As milliseconds they lie in the first months of 1970, so whoever types one means
+/// Numbers that are refused as times. As milliseconds they would lie in early 1970. The user has probably typed
 /// seconds, or a date such as 20261228.
 const NOT_MILLISECONDS: std::ops::Range<i64> = 19_700_101..10_000_000_000;
 
@@ -53,7 +53,8 @@ pub(crate) fn moment(text: &str) -> Result<i64, String> {
     parse_with_hint(text, "now, beginning")
 }
 
-/// Parses a time. The error suggests `keywords`, the option's words for the earliest and the latest time.
+/// Parses a time. The error message suggests `keywords`, which are the option's words for the earliest and the latest
+/// time.
 fn parse_with_hint(text: &str, keywords: &str) -> Result<i64, String> {
     let now = Timestamp::now().to_zoned(zone());
     parse_time(text, &now).ok_or_else(|| {
@@ -62,7 +63,7 @@ fn parse_with_hint(text: &str, keywords: &str) -> Result<i64, String> {
     })
 }
 
-/// Parses the delivery time of a timed message. Unlike [`moment`], also accepts future spans such as `+2h`.
+/// Parses the delivery time of a timed message. Unlike [`moment`], also accepts times relative to now, such as `+2h`.
 fn due(text: &str) -> Result<i64, String> {
     let now = Timestamp::now().to_zoned(zone());
     parse_due(text, &now).ok_or_else(|| {
@@ -122,8 +123,8 @@ fn is_now(text: &str) -> bool {
         .any(|word| text.eq_ignore_ascii_case(word))
 }
 
-/// Parses a keyword, a named day, RocketMQ's format, milliseconds, a span before `now`, or a date or time of day.
-/// Returns milliseconds since 1970.
+/// Parses a keyword, a named day, RocketMQ's format, milliseconds, a relative time such as `-2h`, or a date or time of
+/// day. Returns milliseconds since 1970.
 fn parse_time(text: &str, now: &Zoned) -> Option<i64> {
     if is_now(text) {
         return Some(now.timestamp().as_millisecond());
@@ -137,8 +138,8 @@ fn parse_time(text: &str, now: &Zoned) -> Option<i64> {
                 // `LATEST` is the only negative number allowed.
                 return Some(ms).filter(|ms| *ms >= LATEST && !NOT_MILLISECONDS.contains(ms));
             }
-            // Accept only negative spans, such as -2h: no message was stored in the future, and 13:00:05, which also
-            // parses as a span, must be read as a time of day.
+            // Accept only negative durations, such as -2h. No message was stored in the future. Besides, 13:00:05 also
+            // parses as a duration, but must be read as a time of day.
             if let Ok(span) = text.parse::<Span>()
                 && span.is_negative()
             {

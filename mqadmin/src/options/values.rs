@@ -163,7 +163,7 @@ pub(crate) fn variant<T: ValueEnum + Copy>(text: &str) -> Result<T, WrongValue> 
     T::from_str(text, false).or_else(|_| choice(text, &choices))
 }
 
-/// Fails if `is_lacking`, which says that `option` was given without the option `needed`.
+/// Fails if `option` was given without the option `needed`. The caller passes that condition as `is_lacking`.
 pub(crate) fn refuse_without(is_lacking: bool, option: &str, needed: &str) -> Result<(), Failure> {
     if is_lacking {
         return Err(Failure::Usage(format!(

@@ -8,7 +8,7 @@ use super::report::{Colour, Report, Row};
 /// the column from text output, and an empty key omits it from JSON.
 pub(crate) type Column<T> = (&'static str, &'static str, fn(&T) -> Cell);
 
-/// Heading of a column that is only in text, and the function that returns the cell of a row.
+/// A column that appears only in text: its heading, and the function that returns a row's cell.
 pub(crate) type TextColumn<T> = (&'static str, fn(&T) -> Cell);
 
 pub(crate) struct Cell {

@@ -90,7 +90,7 @@ impl Report {
         self
     }
 
-    /// Stands for a section that could not be read.
+    /// A placeholder for a section that could not be read.
     pub(crate) fn failed(failure: Failure) -> Self {
         Self::default().with_failure(failure.describe())
     }
@@ -163,16 +163,14 @@ impl Report {
         self
     }
 
-    /// Adds what the user should know although the command was done. It goes to standard error, and leaves the exit
-    /// status as it is.
+    /// Adds warnings. They go to standard error, and leave the exit status as it is.
     pub(crate) fn with_warnings(mut self, warnings: impl IntoIterator<Item = String>) -> Self {
         self.warnings.extend(warnings);
         self
     }
 
-    /// For the report of a precheck, which runs before the user is asked to confirm a command. Records whether the
-    /// thing that the command would delete is absent. If so, and nothing has failed, the command is neither confirmed
-    /// nor run.
+    /// Records whether the item to delete is absent. This matters in a *precheck*, the dry run before the user is asked
+    /// to confirm a command. If the item is absent and nothing has failed, the command is neither confirmed nor run.
     pub(crate) fn found_nothing(mut self, is_absent: bool) -> Self {
         self.found_nothing = is_absent;
         self

@@ -1,5 +1,5 @@
 //! Looks up the configuration of a topic or consumer group at a broker by name. The broker's full lists are not enough:
-//! they omit what the account may not list, and an update that mistook such an entry for a new one would reset its
+//! they omit what the account may not list. An update would mistake such an entry for a new one, and reset its
 //! settings.
 
 use std::collections::BTreeMap;
@@ -60,8 +60,8 @@ pub(crate) async fn find<T: NamedConfig>(
         return Ok(T::list(cx, addr).await?.remove(name));
     }
     match get(cx, addr, name).await {
-        // Getting and listing are separate rights, so try the list. If it lacks the name, return the denial: the entry
-        // may be hidden.
+        // Getting and listing are separate rights, so try the list. If the list lacks the name, return the denial: the
+        // entry may be hidden.
         Err(error) if is_denied(&error) => {
             T::list(cx, addr).await?.remove(name).map(Some).ok_or(error)
         }
@@ -69,7 +69,7 @@ pub(crate) async fn find<T: NamedConfig>(
     }
 }
 
-/// Whether a lookup by name is free of side effects. It is at a mini-MQ broker, but an Apache RocketMQ broker may
+/// Whether a lookup by name is free of side effects. It has none at a mini-MQ broker, but an Apache RocketMQ broker may
 /// create the group that it is asked for. The quota request tells the two apart, since only mini-MQ supports it.
 async fn can_get_by_name(cx: &Context, addr: &str) -> Result<bool, Error> {
     match cx.admin.quotas(addr).await {

@@ -1,7 +1,7 @@
 //! Reads a cluster's catalog, and how far each set has applied it.
 //!
-//! Each master keeps a copy of the catalog, and reports its *membership* (`standing` in the protocol): for example
-//! `Member` if it follows the catalog, or `Lost` if the name servers no longer have the catalog that it followed.
+//! A master's standing is a `CatalogMembership`: for example `Member` if it follows the catalog, or `Lost` if the name
+//! servers no longer have the catalog that it followed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -48,7 +48,8 @@ pub(crate) struct SetStatus {
     pub(crate) report: Result<MembershipReport, String>,
 }
 
-/// The catalog itself is not read, so this also works after the name servers have lost it.
+/// Asks each set's master for its standing. The catalog itself is not read, so this also works after the name servers
+/// have lost it.
 pub(crate) async fn set_statuses(cx: &Context, cluster: &str) -> Result<Vec<SetStatus>, Failure> {
     let (info, _) = cx.admin.cluster_info_with_catalogs().await?;
     let mut masters = brokers_in(&info, Some(cluster))?;

@@ -10,7 +10,7 @@ use crate::failure::Failure;
 /// RocketMQ's Java client is always in this producer group too.
 const INNER_PRODUCER_GROUP: &str = "CLIENT_INNER_PRODUCER";
 
-/// One client, with its groups at all brokers.
+/// One client, with the groups that it belongs to at any broker.
 #[derive(Default)]
 pub(crate) struct ClientSummary {
     pub(crate) id: String,
@@ -49,7 +49,7 @@ pub(crate) async fn connected(
     let (answers, failures) = cx.fan_out(brokers, ask).await?;
     let mut clients: BTreeMap<_, ClientSummary> = BTreeMap::new();
     for client in answers.into_iter().flat_map(|(_, list)| list.clients) {
-        // A client reaches each broker from another port.
+        // Drop the port, because a client connects to each broker from a different one.
         let host = client.addr.rsplit_once(':').map_or("", |(host, _)| host);
         let key = (
             client.account.clone(),

@@ -1,4 +1,4 @@
-//! Reads, counts and filters the dead letters of consumer groups. A handled one stays in its topic, but is no longer
+//! Reads, counts and filters the dead letters of consumer groups. A handled letter stays in its topic, but is no longer
 //! listed.
 
 use std::cmp::Reverse;
@@ -131,7 +131,8 @@ async fn read_queue(
 ) -> Result<DeadLetterQueue, Error> {
     let queue = MessageQueue::new(name::dlq_topic(group), broker, 0);
     let unhandled = match cx.admin.open_dead_letters(addr, group).await {
-        // A broker without this request does not track handled letters, so all stored ones count.
+        // A broker that does not support this request does not track handled letters, so all stored letters count as
+        // unhandled.
         Err(error) if is_unsupported_request(&error) => {
             let kept = cx.admin.min_offset(&queue).await?..cx.admin.max_offset(&queue).await?;
             Vec::from_iter(Some(kept).filter(|kept| !kept.is_empty()))

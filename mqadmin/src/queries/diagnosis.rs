@@ -46,7 +46,7 @@ use crate::output::text;
 pub const MAX_CLOCK_SKEW_S: i64 = 5;
 /// The kind of finding for a failure that a server reports about itself.
 const KIND_UNHEALTHY: &str = "cannot do its job";
-/// The kind of finding for what the user's account may not see.
+/// The kind of finding for a server that the user's account may not examine.
 const KIND_NOT_EXAMINED: &str = "not examined";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -96,7 +96,7 @@ pub(crate) struct Diagnosis {
     pub(crate) broker_count: usize,
     /// Sorted by severity, the worst first.
     pub(crate) findings: Vec<Finding>,
-    /// What the user's account may not see. That is no problem of the cluster.
+    /// Findings for the servers that the user's account may not examine. They are no problem of the cluster.
     pub(crate) hidden: Vec<Finding>,
     /// What could not be examined.
     pub(crate) failures: Vec<String>,
@@ -216,7 +216,7 @@ pub(crate) async fn diagnose_cluster(
         Vec::new()
     } else {
         match groups::examine(cx, &state, &masters, thresholds, &mut found).await {
-            // What was found so far is still worth showing.
+            // Do not fail: the findings so far are still worth showing.
             Err(failure) if failure.is_denied() || failure.is_unanswered() => {
                 vec![failure.describe()]
             }
@@ -236,7 +236,7 @@ pub(crate) async fn diagnose_cluster(
     })
 }
 
-/// The findings about servers that follow from `state`, without further requests.
+/// The findings about servers that can be derived from `state` alone, without further requests.
 pub(crate) fn server_findings(state: &ClusterState) -> Vec<Finding> {
     let mut findings = nodes::examine(state);
     findings.extend(replicas::examine(state));
@@ -248,7 +248,7 @@ pub(crate) fn server_findings(state: &ClusterState) -> Vec<Finding> {
     causes::merge_shared(findings)
 }
 
-/// Finds topics whose last queues take messages that no consumer reads.
+/// Finds topics with more write queues than read queues. No consumer reads the messages in the extra queues.
 fn check_unread_queues(masters: &[Master<'_>], findings: &mut Vec<Finding>) {
     for Master {
         address, topics, ..

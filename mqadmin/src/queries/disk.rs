@@ -11,7 +11,7 @@ pub(crate) use purge::estimate_reclaim;
 
 /// Usage at or above this is highlighted. By default, brokers start to delete log files at this usage.
 pub(crate) const HIGH_USAGE: f64 = 0.75;
-/// Usage at or above this is shown in red. It also counts as full for a broker that does not report whether it is.
+/// Usage at or above this is shown in red. It also counts as a full disk if the broker does not report `diskFull`.
 pub(super) const FULL_USAGE: f64 = 0.88;
 /// A usage this close to the broker's limit is an error.
 const LIMIT_MARGIN: f64 = 0.05;
@@ -38,6 +38,6 @@ pub(super) fn limit_if_near(usage: f64, config: &BTreeMap<String, String>) -> Op
         Some(value) if value > 0.0 => value,
         _ => DEFAULT_LIMIT,
     };
-    // A limit of 100 % means that there is none: the broker continues until writing fails.
+    // A limit of 100 % means no limit: the broker continues until writing fails.
     (limit < 1.0 && usage >= limit - LIMIT_MARGIN).then_some(limit)
 }

@@ -3,8 +3,8 @@
 //!
 //! But each failure leaves a copy of the message, with the same id. The copy waits in the delay or timer topic, and
 //! then moves to the group's retry topic. After the last attempt, it goes to the group's dead-letter topic instead.
-//! This file searches those four topics by the id, and the newest copy decides the outcome. The retry counts cannot,
-//! because a replayed dead letter starts again at 0.
+//! This file searches those four topics by the id, and the newest copy decides the outcome. The retry counts cannot
+//! decide it, because a replayed dead letter starts again at 0.
 
 use minimq_client::Delivery;
 use minimq_client::admin::{MessageTrack, TrackState};
@@ -31,9 +31,10 @@ pub(crate) async fn failure_outcome(
         return None;
     }
     let (id, record) = (message.id(), message.record());
-    // Returns when the newest of the message's later copies was stored in `topic`. A copy's property `RETRY_TOPIC`
-    // holds its original topic, and `REAL_TOPIC` the topic that it goes to after a delay. All groups share the delay
-    // and timer topics, so there `destination` selects the copies bound for this group's retry topic.
+    // Finds the copies in `topic` that are newer than the message, and returns the store time of the newest. A copy's
+    // property `RETRY_TOPIC` holds its original topic, and `REAL_TOPIC` the topic that it goes to after a delay. All
+    // groups share the delay and timer topics, so there `destination` selects the copies bound for this group's retry
+    // topic.
     let newest_in = async |topic: &str, destination: Option<&str>| {
         // An error counts as no copies, since the topic may not exist: most groups have no dead-letter topic.
         let copies = cx
@@ -60,7 +61,7 @@ pub(crate) async fn failure_outcome(
         (name::SCHEDULE_TOPIC, Some(&*retry_topic)),
         (name::TIMER_TOPIC, Some(&*retry_topic)),
     ] {
-        // A retry that is newer than a dead letter is its replay.
+        // If a retry is newer than the dead letter, the dead letter has been replayed.
         if newest_in(topic, destination).await > dead_letter {
             return Some(FailureOutcome::Retried);
         }

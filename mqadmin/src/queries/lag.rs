@@ -46,7 +46,7 @@ pub(crate) struct GroupLag {
     pub(super) masters_with_members: Vec<String>,
     pub(crate) topics: BTreeMap<String, Lag>,
     pub(crate) total: Lag,
-    /// The time for which all masters have seen no activity of the group.
+    /// How long the group has been inactive at all masters.
     unseen_for: Option<Duration>,
 }
 
@@ -59,8 +59,8 @@ impl GroupLag {
         }
     }
 
-    /// The time for which the group is known to have been neither connected, consuming nor moved. `None` for a group
-    /// with members, and if the masters are too old to tell.
+    /// How long the group has not been connected, consumed or had its offsets moved. `None` for a group with members,
+    /// and if the masters' release does not report it.
     pub(crate) fn idle_time(&self) -> Option<Duration> {
         self.unseen_for.filter(|_| self.members.is_empty())
     }
@@ -69,7 +69,7 @@ impl GroupLag {
         self.most_delayed_topic(limit).is_some()
     }
 
-    /// The late topic whose oldest message has waited longest.
+    /// Among the late topics (see `Lag::is_late`), the one whose oldest message has waited longest.
     pub(crate) fn most_delayed_topic(&self, limit: Duration) -> Option<(&String, &Lag)> {
         let late = self.topics.iter().filter(|(_, lag)| lag.is_late(limit));
         late.max_by_key(|(_, lag)| lag.oldest_age)

@@ -213,7 +213,7 @@ async fn mark_filtered_messages(cx: &Context, messages: &mut [Located]) {
     });
     let mut verdicts = verdicts.await.into_iter();
     for state in states {
-        // `None` if the filter could not be run, or the state is beyond `MAX_FILTER_RUNS`.
+        // `None` if the filter could not be run, or `MAX_FILTER_RUNS` was reached.
         let trial = verdicts.next().flatten();
         match (
             trial.as_ref().and_then(|trial| trial.is_delivered),

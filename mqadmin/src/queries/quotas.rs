@@ -42,7 +42,7 @@ impl Quota {
     }
 }
 
-/// The footnote of a table of quotas, if some of them are no rates.
+/// The footnote of a table of quotas, if some of them limit bytes in the log instead of a rate.
 pub(crate) fn totals_note(quotas: &[Quota]) -> Option<&'static str> {
     let has_total = quotas.iter().any(|quota| quota.usage.stored.is_some());
     has_total.then_some(

@@ -221,8 +221,8 @@ pub(crate) async fn totals(cx: &Context, topics: &[String]) -> Result<Totals, Fa
             }
         }
     }
-    // Name servers also list cluster and broker names as topics, which no broker may actually have. Show those as empty
-    // instead of unknown.
+    // Name servers also list cluster and broker names as topics, even if no broker has such a topic. Show those as
+    // empty instead of unknown.
     for topic in topics.iter().filter(|topic| is_broker_topic(topic, &sets)) {
         totals.entry(topic.clone()).or_default();
     }

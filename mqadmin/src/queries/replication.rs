@@ -25,8 +25,9 @@ pub(crate) async fn leader(cx: &Context, controllers: Option<&str>) -> Result<St
     let mut reasons = Vec::new();
     for server in &servers {
         match cx.admin.leading_name_server(server).await {
-            // The leader's address is valid inside the cluster's network. From this machine, it may reach a different
-            // cluster. Reject it if the user has not given it and the server there knows entirely different brokers.
+            // The leader's address is valid inside the cluster's network. From this machine, it may lead to a different
+            // cluster. So reject the address if the user has not given it, and the server at that address shares no
+            // broker with `server`.
             Ok(Some(leader))
                 if !servers.contains(&leader)
                     && have_disjoint_brokers(cx, server, &leader).await =>
@@ -84,8 +85,10 @@ pub(super) async fn elected_sets(
     })
 }
 
-/// Describes the brokers that belong to a set with elections but are not registered at the name servers. Only a
-/// registration names a set's cluster, so a set without any registered member is reported whatever `cluster` is.
+/// Describes the members of elected sets that are not registered at the name servers.
+///
+/// With `cluster`, the sets of other clusters are left out. But a set's cluster is known only from its registered
+/// members. If it has none, it might belong to `cluster`, so its members are always included.
 pub(crate) async fn absent_members(
     cx: &Context,
     cluster: Option<&str>,

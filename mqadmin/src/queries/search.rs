@@ -58,8 +58,8 @@ pub(crate) struct Found<T> {
 struct RemainingRange {
     from: i64,
     to: i64,
-    /// The earliest store time of the queue's matches so far. Matches are ranked by it, so that they stay in offset
-    /// order even if the broker's clock was set back.
+    /// The earliest store time of the queue's matches so far. Matches are ranked by this time instead of their own, so
+    /// that they stay in offset order even if the broker's clock was set back.
     oldest_ms: i64,
     stop: Option<Stop>,
 }
@@ -73,8 +73,8 @@ impl RemainingRange {
     }
 }
 
-/// Formats a cursor, such as `broker-a:120.0.7,broker-b:9`: for each queue, by id, the offset below which the search
-/// continues.
+/// Formats a cursor, such as `broker-a:120.0.7,broker-b:9`: each broker has one number per queue, in the order of queue
+/// ids. The search continues below that offset.
 fn format_cursor(queues: &[MessageQueue], ranges: &[RemainingRange]) -> String {
     let mut brokers: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     let pairs = queues.iter().zip(ranges);
@@ -127,8 +127,8 @@ impl Search<'_> {
                  back, or search anew"
             )));
         }
-        // Without a cursor, each queue is searched from its end. A queue that a cursor omits is finished, which 0
-        // stands for.
+        // Without a cursor, each queue is searched from its end. A queue that a cursor omits is finished, so its end is
+        // 0.
         let end_of = |queue: &MessageQueue| match cursor.get(&*queue.broker_name) {
             None if cursor.is_empty() => UNKNOWN_END,
             None => 0,
@@ -180,8 +180,8 @@ impl Search<'_> {
     }
 
     /// Runs the search, converting each match with `extract`. After each round, it calls
-    /// `should_continue(examined, total)` with the numbers of messages examined so far and to be examined at most. If
-    /// that returns false, the search stops with `Stop::Limit`.
+    /// `should_continue(examined, total)` with the number of messages examined so far, and the most that it will
+    /// examine. If that returns false, the search stops with `Stop::Limit`.
     pub(crate) async fn run<T>(
         &self,
         cx: &Context,
@@ -241,8 +241,8 @@ impl Search<'_> {
         }
         let mut errors: Vec<String> = failures.iter().map(Failure::describe).collect();
         errors.dedup();
-        // An unfinished queue without a reason was stopped by the limit or the caller. If reasons differ, `Limit` is
-        // reported before `Max`, and `Max` before `Error`.
+        // An unfinished queue whose `stop` is `None` was stopped by the limit or the caller. If the queues' reasons
+        // differ, `Limit` is reported before `Max`, and `Max` before `Error`.
         let unfinished = ranges.iter().filter(|range| range.to > range.from);
         let stops: Vec<Stop> = unfinished
             .map(|range| range.stop.unwrap_or(Stop::Limit))

@@ -82,8 +82,8 @@ impl Selection {
         })
     }
 
-    /// The filter that is sent to the broker, which accepts only one: the SQL expression if there is one, else the
-    /// tags.
+    /// The filter that is sent to the broker. The broker accepts only one, so this is the SQL expression if there is
+    /// one, else the tags.
     pub(crate) fn broker_filter(&self) -> Expression<'_> {
         match &self.sql {
             None => Expression::Tags(&self.tags.text),

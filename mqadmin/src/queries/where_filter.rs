@@ -11,7 +11,7 @@ use minimq_protocol::message::MessageView;
 
 use crate::options::values::WrongValue;
 
-/// One for each form that people guess wrongly.
+/// One example for each form of expression that users often get wrong.
 const EXAMPLES: [&str; 5] = [
     "$.total > 100 AND $.paid = TRUE",
     "$.country IN ('DE', 'FR')",
@@ -70,7 +70,7 @@ impl WhereEvaluator {
         self.expression.mismatches(&self.mismatch_counter.borrow())
     }
 
-    /// A line for each kind of mismatch, and for numbers or times that are ordered as texts.
+    /// A line for each kind of mismatch, and for each comparison that orders numbers or times as text.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let text_orders = self.expression.text_order_warnings();
         self.mismatches()

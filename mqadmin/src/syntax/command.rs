@@ -30,12 +30,12 @@ pub(crate) struct CommandSpec {
     pub(crate) run: &'static dyn Handler,
 }
 
-/// How a command uses servers, which decides the common options that have an effect on it.
+/// How a command uses servers. This decides which common options have an effect on it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Mode {
     Online,
-    /// Queries servers until it is interrupted. The string is the name of the option with which the user can make it
-    /// end by itself.
+    /// Queries servers until it is interrupted. The string names the option that makes it end by itself, such as
+    /// `--times`.
     Endless(&'static str),
     Offline,
     /// Contacts no server, but saves the account and the TLS settings.

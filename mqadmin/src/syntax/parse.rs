@@ -43,7 +43,7 @@ fn check_stray_words(command: &Command, untyped_matches: &ArgMatches) -> Result<
     let Ok(Some(word)) = untyped_matches.try_get_one::<String>(UNEXPECTED_ARGS) else {
         return Ok(());
     };
-    // Do not print the word if it may be the rest of a secret with a blank in it.
+    // Do not print the word if it may be the second half of an unquoted secret that contains a blank.
     let word = if has_option(command, "password") || has_option(command, "secretKey") {
         "a word".to_owned()
     } else {
@@ -121,8 +121,8 @@ fn is_named_in_error(arg: &Arg, error: &clap::Error) -> bool {
         })
 }
 
-/// Builds the usage error for a conflict between two of the given options. It says that the option that declares the
-/// conflict has no effect.
+/// Builds the usage error for a conflict between two of the given options. The error blames the option that declares
+/// the conflict, and says that it has no effect.
 fn conflict_failure(command: &Command, args_in_error: &[&Arg]) -> Option<Failure> {
     args_in_error
         .iter()

@@ -38,8 +38,8 @@ pub(crate) fn normalise(command: &Command, words: &[String]) -> Vec<String> {
     line
 }
 
-/// Resolves the short options that have two meanings, one in RocketMQ 5 and another in this tool, by looking at their
-/// value. Returns the long option that replaces `word`, or `None` to keep the meaning that clap gives it.
+/// Some short options mean one thing in RocketMQ 5 and another in this tool. Their value shows which is meant. Returns
+/// the long option that replaces `word`, or `None` to keep the meaning that clap gives it.
 fn disambiguate_short_option(command: &Command, word: &str, next: Option<&str>) -> Option<String> {
     let (letter, attached) = word.split_at_checked(2)?;
     let attached = attached.trim_start_matches('=');
@@ -100,8 +100,8 @@ fn with_double_dash(command: &Command, word: &str) -> String {
     }
 }
 
-/// Whether two words form one timestamp. Unless they are joined, `-s 2026-12-23 13:00` means midnight, followed by an
-/// unknown word.
+/// Whether two words form one timestamp. Without joining them, `-s 2026-12-23 13:00` would mean midnight, followed by
+/// an unknown word.
 fn are_date_and_time(date: &str, time: &str) -> bool {
     let is_day = date.parse::<civil::Date>().is_ok() || times::days_from_today(date).is_some();
     is_day && time.contains(':') && time.parse::<civil::Time>().is_ok()

@@ -1,5 +1,5 @@
-//! `mqadmin configCheck`. Given a file, validates it by running the server program that it is for with `-t`. Without a
-//! file, compares the settings of the running brokers and reports inconsistencies.
+//! `mqadmin configCheck`. Given a file, validates it by running the matching server program with `-t`. Without a file,
+//! compares the settings of the running brokers and reports inconsistencies.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -164,8 +164,8 @@ struct Finding {
     why: &'static str,
 }
 
-/// A broker's settings, plus the flag [`NEEDS_NO_SLAVE`] from its runtime stats, which marks a master that acknowledges
-/// sends without a slave even though its role is `SYNC_MASTER`.
+/// A broker's settings, plus the flag [`NEEDS_NO_SLAVE`] from its runtime stats. The flag marks a master that
+/// acknowledges sends without a slave even though its role is `SYNC_MASTER`.
 async fn settings_of(cx: &Context, addr: &str) -> minimq_client::Result<BTreeMap<String, String>> {
     let mut settings = config(cx, addr).await?;
     let mut stats = cx.admin.broker_runtime(addr).await.unwrap_or_default();

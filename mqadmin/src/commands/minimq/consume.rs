@@ -246,8 +246,8 @@ async fn consume(cx: &Context, args: &ConsumeArgs) -> Outcome {
     consume_as_group(cx, args, group, &selection, output).await
 }
 
-/// Whether a group has ever had retries or dead letters. The command subscribes to the group's retry topic only then,
-/// so that it commits no offsets for an empty retry topic.
+/// Whether a group has ever had retries or dead letters. Only then does the command subscribe to the group's retry
+/// topic. This avoids committing offsets for an empty retry topic.
 async fn has_failed_messages(cx: &Context, group: &str) -> bool {
     for topic in [name::dlq_topic(group), name::retry_topic(group)] {
         if let Ok(route) = cx.admin.topic_route(&topic).await {
@@ -262,8 +262,8 @@ async fn has_failed_messages(cx: &Context, group: &str) -> bool {
     false
 }
 
-/// Pauses a retry queue at a message that this command does not select, and rewinds to it. All topics of a group share
-/// its retry queues, so committing past the message would lose it.
+/// Pauses a retry queue and rewinds it to `retry`, a message that this command does not select. All topics of a group
+/// share its retry queues, so committing past the message would lose it.
 async fn pause_at_retry(consumer: &PullConsumer, retry: &Delivery) -> Result<(), Failure> {
     consumer.pause(std::slice::from_ref(retry.queue()))?;
     consumer.seek(retry.queue(), retry.queue_offset()).await?;

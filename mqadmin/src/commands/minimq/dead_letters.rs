@@ -1,5 +1,5 @@
-//! The commands that list, show, replay and discard a consumer group's dead letters. A dead letter is "handled" once it
-//! is replayed or discarded. Brokers record that, and these commands see only the unhandled ones.
+//! The commands that list, show, replay and discard a consumer group's dead letters. They see only the letters that the
+//! brokers have not recorded as handled.
 
 use clap::Args;
 use minimq_client::Delivery;
@@ -259,7 +259,7 @@ pub(crate) async fn replay_or_discard(
         DeadLetterAction::Replay => format!("Dead letters sent to group {group} again: {count}"),
         DeadLetterAction::Discard => format!("Dead letters of group {group} discarded: {count}"),
     };
-    // Replayed messages wait if the group has no member online. The query for its connections fails in that case.
+    // Replayed messages wait if the group has no member online. A failing query for its connections shows that.
     let is_waiting = handling == DeadLetterAction::Replay
         && count > 0
         && cx.admin.consumer_connections(group, None).await.is_err();

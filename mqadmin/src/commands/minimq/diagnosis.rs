@@ -112,7 +112,7 @@ async fn diagnose(cx: &Context, args: &ClusterDiagnoseArgs) -> Outcome {
         };
         report = report.coloured_line(Colour::Green, line);
     }
-    // A check that could not see the servers must not pass.
+    // Count the `hidden` findings too: `--check` must not pass if the account may not see the servers.
     let errors = found
         .iter()
         .chain(&hidden)

@@ -202,7 +202,7 @@ fn on_error(text: &str) -> Result<&'static str, WrongValue> {
 /// Waits until the change has spread through the catalog, if there is one, and reports it.
 ///
 /// The report lists the brokers that have the change, not only those that missed it. The name servers forget a broker
-/// that has been down for long, so only the operator can notice that it is absent.
+/// that has been down for long, so only the operator can notice that the list lacks it.
 async fn wait_and_report_change(
     cx: &Context,
     mut change: FilterChange,
@@ -260,7 +260,7 @@ async fn deploy(cx: &Context, args: &FilterDeployArgs) -> Outcome {
     Ok(report.lines(evicted_versions_line(cx, &before).await))
 }
 
-/// A line that names the versions which brokers have deleted since `before`.
+/// A line that names the filter versions in `before` that the brokers have since deleted to make room.
 async fn evicted_versions_line(cx: &Context, before: &ClusterFilters) -> Option<String> {
     let now = cx
         .admin
@@ -375,7 +375,7 @@ async fn attach(cx: &Context, args: &FilterAttachArgs) -> Outcome {
 }
 
 /// Adds upgrade advice to an "invalid expression" refusal. mqadmin has already parsed the expression, so a broker that
-/// cannot must be older.
+/// cannot parse it must be of an older release.
 fn advise_upgrade(mut error: Error) -> Error {
     if let Error::Refused { remark, .. } = &mut error
         && remark.starts_with("the expression is invalid")
@@ -544,8 +544,8 @@ async fn list_attachments(cx: &Context, args: &FilterAttachmentsArgs) -> Outcome
     if let Some(group) = args.group.as_deref() {
         rows.retain(|row| row.totals.attachment.group == group);
         // The list may be empty only because brokers hide the groups that our account may not see. So send one request
-        // that names the group: the broker refuses it in that case, and the user gets an error instead of an empty
-        // list.
+        // that names the group. If the group is hidden, the broker refuses that request, and the user gets an error
+        // instead of an empty list.
         if rows.is_empty()
             && let Some(broker) = deployed.brokers.first()
         {

@@ -1,7 +1,7 @@
 //! `filterList` and `filterPush`, which talk directly to filter servers.
 //!
-//! A consumer or `filterPush` uploads a filter directly to a filter server. Deployed filters reach it through the
-//! brokers.
+//! A consumer or `filterPush` uploads a filter directly to a filter server. Deployed filters reach the filter server
+//! through the brokers.
 
 use clap::Args;
 use minimq_client::admin::ClusterFilters;
@@ -112,7 +112,7 @@ async fn list(cx: &Context, args: &FilterListArgs) -> Outcome {
         .fan_out(&servers, |addr| cx.admin.filter_stats(addr))
         .await?;
     let (mut rows, mut json) = (Vec::new(), Vec::new());
-    // The deployed filters only add idle rows, so a failure to fetch them is ignored.
+    // The deployed filters are needed only for the rows of idle filters, so a failure to fetch them is ignored.
     let deployed = cx.admin.deployed_filters().await.ok();
     for (addr, mut stats) in answers {
         let mut value = json_of(&stats);

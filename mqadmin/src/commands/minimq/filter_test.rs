@@ -252,7 +252,7 @@ impl FilterRun {
 struct Comparison {
     other: FilterRun,
     differing: u64,
-    /// The first differences: each message's label, the tested filter's verdict, and that of `other`.
+    /// The first differences: each message's label, the tested filter's verdict, and the verdict of `other`.
     differences: Vec<(String, &'static str, &'static str)>,
 }
 

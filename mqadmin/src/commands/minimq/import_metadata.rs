@@ -88,7 +88,7 @@ fn read_metadata_file(path: &str) -> Result<Metadata, Failure> {
         .map(|(key, mut group)| {
             Arc::make_mut(&mut group.base).group_name = key;
             // RocketMQ 5's mqadmin exports the default retry policy for every group. A 4.x broker stores no policies,
-            // which would be reported as a lost setting. So drop a policy that is just the default.
+            // so importing one would be reported as a lost setting. Drop a policy that is just the default.
             let policy = &mut group.extras.group_retry_policy;
             policy.take_if(|policy| {
                 policy.customized.is_none()
@@ -107,7 +107,7 @@ fn read_metadata_file(path: &str) -> Result<Metadata, Failure> {
     })
 }
 
-/// Divides a queue count among the masters, rounding up. An export of a cluster holds the sum over its masters.
+/// Divides a queue count among the masters, rounding up. An exported count is the sum over the cluster's masters.
 fn divide_queues(queues: &mut i32, masters: usize) {
     if *queues > 0 {
         *queues = queues.unsigned_abs().div_ceil(masters as u32) as i32;

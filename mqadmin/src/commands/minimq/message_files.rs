@@ -32,7 +32,7 @@ pub(crate) struct MessageSpec {
     pub(crate) origin: MessageOrigin,
 }
 
-/// Fields that `consume` writes about the stored message. They do not apply to a message that is sent again.
+/// Fields in which `consume` describes how a message was stored. They are ignored when the message is sent again.
 const IGNORED_FIELDS: &[&str] = &[
     "offsetId",
     "commitLogOffset",
@@ -172,7 +172,7 @@ impl MessageSpec {
             }
         }
         // Only a message that `consume` exported has `stored`. It has already been delayed, so drop its delay: a second
-        // one would let later messages overtake it.
+        // delay would let later messages overtake it.
         if object.contains_key("stored") {
             spec.delay_level = 0;
             spec.properties.retain(|(name, _)| !is_timer_property(name));

@@ -80,7 +80,7 @@ fn check_round_trip(
                         "there is no setting {field} (did you mean {suggestion}?)"
                     ));
                 }
-                // Each release of RocketMQ exports more fields, and its files must remain usable.
+                // Only warn: each release of RocketMQ exports more fields, and its files must remain usable.
                 warnings.insert(format!(
                     "the setting {field} is unknown here, and is not imported"
                 ));

@@ -159,7 +159,7 @@ pub(crate) async fn purge(cx: &Context, args: &PurgeTopicArgs) -> Outcome {
     }
     let now = text::now_ms();
     let until = before.unwrap_or(now).min(now);
-    // The suggested retry has an absolute time, so that it purges no newer messages.
+    // The suggested retry has an absolute time, so that running it later purges no newer messages.
     cx.reach.set_retry_command(&format!(
         "topic purge {topic} --before {until}{}",
         args.target.as_option()
@@ -363,8 +363,9 @@ async fn verify(cx: &Context, args: &ArchivesArgs) -> Outcome {
     Ok(report.with_json(json.into()).with_failures(failures))
 }
 
-/// Makes the broker the owner of its archive, as is needed after a restore. The answer counts the segments that were
-/// added, those that no longer exist (`dropped`), and the former owner's later ones that were left out (`abandoned`).
+/// Makes the broker the owner of its archive, as is needed after a restore. The answer counts archive segments: those
+/// `added`, those that no longer exist (`dropped`), and those that the former owner wrote later, which are left out
+/// (`abandoned`).
 async fn adopt(cx: &Context, args: &MasterArgs) -> Outcome {
     let addr = cx.broker_addr(&args.broker).await?;
     let adopted = cx.admin.adopt_archive(&addr).await?;

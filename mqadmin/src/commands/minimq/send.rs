@@ -181,9 +181,9 @@ fn parse_properties(envelope: &Envelope) -> Result<Vec<(String, String)>, Failur
     Ok(properties)
 }
 
-/// Rejects a delay level that no broker has, since a broker would silently use its highest level instead. The check
-/// reads the brokers' settings, which a producer's account may not be allowed to do, so the default levels are accepted
-/// unchecked.
+/// Rejects a delay level that no broker has, since a broker would silently use its highest level instead. The default
+/// levels are accepted unchecked, because the check reads the brokers' settings, and a producer's account may lack that
+/// right.
 async fn check_delay_level(cx: &Context, level: i32) -> Result<(), Failure> {
     if level <= DEFAULT_DELAY_LEVELS {
         return Ok(());
@@ -204,7 +204,7 @@ async fn check_delay_level(cx: &Context, level: i32) -> Result<(), Failure> {
     }
 }
 
-/// Whether the topic is known to lack a setting at one of its brokers, or does not exist. Other errors are ignored,
+/// Whether the topic does not exist, or is known to lack a setting at one of its brokers. Other errors are ignored,
 /// because a sending account may not be allowed to read settings.
 async fn topic_lacks_setting(
     cx: &Context,
@@ -225,7 +225,7 @@ async fn topic_lacks_setting(
         .any(|known| !has_setting(&known.extras))
 }
 
-/// Rejects `--dedup-id` for a topic without a deduplication window, which would accept the id and still store every
+/// Rejects `--dedup-id` for a topic without a deduplication window. Brokers would accept the id, but still store every
 /// duplicate.
 async fn check_dedup_window(cx: &Context, topic: &str) -> Result<(), Failure> {
     let has_window = |extras: &TopicExtras| {
@@ -336,7 +336,7 @@ async fn send(cx: &Context, args: &SendArgs) -> Outcome {
             "topic {topic} did not exist, and was created. If the name is wrong, `mqadmin topic delete {topic}` \
              removes it"
         );
-        // Some scripts take any text on standard error for a failure.
+        // Show the notice only on a terminal: some scripts treat any text on standard error as a failure.
         let notice = std::io::stderr().is_terminal().then_some(notice);
         report = report
             .with_field("created", true.into())

@@ -21,8 +21,8 @@ pub(crate) struct MessageOrigin {
 }
 
 impl MessageOrigin {
-    /// Chooses the target queue: the one with the same broker and id if it exists, otherwise one picked by their hash.
-    /// `None` if the source queue is unknown.
+    /// Chooses the target queue: the one with the same broker and id if it exists, otherwise one picked by a hash of
+    /// that broker and id. `None` if the source queue is unknown.
     fn target_queue<'q>(&self, queues: &'q [MessageQueue]) -> Option<&'q MessageQueue> {
         let (broker, id) = (self.broker.as_deref().unwrap_or_default(), self.queue_id?);
         let same = queues
@@ -40,7 +40,7 @@ pub(crate) struct TopicSender<'g> {
     pub(crate) fixed_queue: Option<MessageQueue>,
     /// The topic's queues. They are looked up only once, so that each source queue keeps the same target queue.
     pub(crate) queues: Option<Vec<MessageQueue>>,
-    /// Queues in which a send has failed. They get no more messages, which would overtake the failed one.
+    /// Queues in which a send has failed. They get no more messages, because those would overtake the failed one.
     pub(crate) failed_queues: BTreeSet<MessageQueue>,
     pub(super) speed: &'g RefCell<SendSpeed>,
 }

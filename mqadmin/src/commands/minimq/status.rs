@@ -105,7 +105,7 @@ pub(crate) const BROKER_COLUMNS: &[Column<BrokerState>] = &[
     }),
 ];
 
-/// The last column, the replication lag, is omitted if there are no slaves.
+/// Omits the last column, the replication lag, if there are no slaves.
 fn broker_columns(brokers: &[BrokerState]) -> Vec<Column<BrokerState>> {
     let has_slaves = brokers.iter().any(|broker| broker.address.id != 0);
     let mut columns = BROKER_COLUMNS[..BROKER_COLUMNS.len() - usize::from(!has_slaves)].to_vec();
@@ -285,8 +285,7 @@ async fn status(cx: &Context, args: &StatusArgs) -> Outcome {
 }
 
 fn server_tables(state: &ClusterState, brokers: &[BrokerState]) -> Report {
-    // A node runs all roles, so a terminal needs no separate tables of name servers and filter servers for a cluster of
-    // nodes.
+    // A node runs all roles, so for a cluster of nodes, plain mode omits the tables of name servers and filter servers.
     let shows_role_tables = !dialect::is_plain_mode() || state.layout != Layout::Nodes;
     let mut report = match dialect::is_plain_mode() {
         true if shows_role_tables => node_table::text_report(state)

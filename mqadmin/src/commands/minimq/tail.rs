@@ -52,8 +52,8 @@ struct TailArgs {
     max: Option<u64>,
 }
 
-/// Whether retrying cannot help, as with a syntax error in the expression. Brokers attach a `refusal_kind` to refusals
-/// that are due to their own state, such as a role change, so a refusal without one is due to the request.
+/// Whether retrying cannot help, as with a syntax error in the expression. A refusal that is due to the broker's own
+/// state, such as a role change, has a `refusal_kind`. So a refusal without a kind is due to the request.
 fn is_permanent(error: &Error) -> bool {
     matches!(error, Error::Refused { .. }) && error.refusal_kind().is_none()
 }

@@ -117,7 +117,7 @@ pub(crate) async fn recall(cx: &Context, args: &TimerRecallArgs) -> Outcome {
             let (messages, mut error_lines) =
                 fetch_timed_messages(cx, topic, Some(key), MAX_RECALLED).await?;
             // Name the searched brokers: name servers forget a broker that has been down for long, so only the user can
-            // tell whether one is missing.
+            // tell whether the list lacks one.
             let route = cx.admin.topic_route(topic).await?;
             let names = Vec::from_iter(route.each_broker().map(|(name, _)| name)).join(", ");
             let hint = &*searched_brokers_hint.insert(format!(

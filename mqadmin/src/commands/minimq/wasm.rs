@@ -42,8 +42,8 @@ pub(super) fn read_module(path: &str) -> Result<Bytes, Failure> {
     Ok(user_text::decode(&module).into_owned().into())
 }
 
-/// Rejects a module that is not a valid filter, which a broker without a filter server cannot detect. Filter servers
-/// later compile the module and apply their own limits.
+/// Rejects a module that is not a valid filter. A broker without a filter server would accept it. Filter servers later
+/// compile the module and apply their own limits.
 #[cfg(feature = "filters")]
 pub(super) fn check_module(path: &str, module: &[u8]) -> Result<(), Failure> {
     minimq_filter_engine::internal::check(module)

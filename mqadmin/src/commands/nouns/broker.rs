@@ -77,7 +77,7 @@ struct AlterArgs {
     set: Vec<Setting>,
 }
 
-// Reuses the options of `electMaster`. `set` and `cluster`, with which RocketMQ 5 names a slave, still work but are
+// Reuses the options of `electMaster`. RocketMQ 5 names a slave with `set` and `cluster`. These still work, but are
 // hidden from the help.
 #[derive(Args)]
 #[command(mut_arg("broker", positional))]

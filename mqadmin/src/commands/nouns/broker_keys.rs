@@ -1,6 +1,6 @@
 //! Shows and changes the configuration keys of brokers, for `broker describe`, `broker alter` and `cluster alter`. A
-//! change is either local (each broker stores it on its own disk) or goes into the catalog, from which later brokers
-//! get it too.
+//! change is either local, stored by each broker on its own disk, or goes into the catalog. Brokers that are added
+//! later get it only from the catalog.
 
 use std::collections::BTreeMap;
 
@@ -176,7 +176,7 @@ async fn alter_catalog(
     Ok(report.await?.line(outlook))
 }
 
-/// `hours` is `None` for `--unset`.
+/// `hours` is the new retention time, or `None` for `--unset`.
 async fn confirm_retention_change(
     cx: &Context,
     catalog: &CatalogView,
@@ -205,7 +205,7 @@ async fn confirm_retention_change(
 }
 
 async fn alter_locally(cx: &Context, target: &Target, settings: &[Setting]) -> Outcome {
-    // Resolve the addresses first: the change may give the brokers other addresses in routes.
+    // Resolve the addresses first: the change may alter the addresses that the brokers advertise.
     let brokers = target.members(&cx.fresh()).await?;
     let changes = settings.iter().map(|Setting { key, value }| (key, value));
     let report = change_each(cx, target, changes, async |key, value| {
@@ -218,7 +218,8 @@ async fn alter_locally(cx: &Context, target: &Target, settings: &[Setting]) -> O
         update_config(cx, &args).await
     });
     let mut report = report.await?;
-    // Point out each changed key that another source of settings will override at the broker's next start.
+    // Point out each changed key whose value will be overridden at the broker's next start by another source of
+    // settings.
     for (addr, answer) in brokers.iter().zip(
         cx.map_concurrently(&brokers, |addr| key_origins(&cx.admin, addr))
             .await,

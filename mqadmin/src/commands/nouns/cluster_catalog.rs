@@ -189,8 +189,8 @@ async fn status(cx: &Context, args: &ClusterArgs) -> Outcome {
         .status(&StatusQuery::default())
         .await
     {
-        // Every refusal is a failure, except `Unsupported`: name servers without support for catalogs count as having
-        // none.
+        // Every refusal is a failure, except `Unsupported`: name servers that do not support catalogs count as having
+        // no catalog.
         Err(refusal) if refusal.reason != Reason::Unsupported => (Status::default(), Some(refusal)),
         answer => (answer.unwrap_or_default(), None),
     };
@@ -212,7 +212,7 @@ async fn status(cx: &Context, args: &ClusterArgs) -> Outcome {
         (None, Some(refusal)) => {
             report.with_failure(format!("the catalog could not be read: {refusal}"))
         }
-        // The name servers have no catalog, but a set has a copy of one.
+        // The name servers have no catalog, but a set still has its copy.
         (None, None) if sets.iter().any(|set| set.revision().is_some()) => {
             report.with_failure(format!(
                 "the name servers have lost the catalog of {cluster}: `mqadmin cluster init` rebuilds it"

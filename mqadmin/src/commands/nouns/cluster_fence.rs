@@ -12,7 +12,7 @@ use crate::operations::catalog::fence::{Fence, set_fence, sets_behind_fence};
 use crate::output::report::{Report, warn};
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
-/// An old site that returns serves until it is fenced, so the pause between attempts is short.
+/// When an old site comes back, it serves clients until it is fenced. So the pause between attempts is short.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
 
 pub(super) const FENCE: CommandSpec = CommandSpec {

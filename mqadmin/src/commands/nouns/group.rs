@@ -360,14 +360,14 @@ async fn seek(cx: &Context, args: &SeekArgs) -> Outcome {
     Ok(offsets::report(Some(line), done))
 }
 
-/// Creates a group that has not run yet, so that it can be given a start in `topic`.
+/// Creates a group that has not run yet, so that its first offsets in `topic` can be set.
 async fn create_if_missing(
     cx: &Context,
     group: &str,
     topic: &str,
     target: &Target,
 ) -> Result<(), Failure> {
-    // A mistyped topic must not leave a group behind.
+    // Check the topic first, so that a mistyped topic creates no group.
     target.brokers_with_topic(cx, topic).await?;
     let Ok(target) = target.or_only_cluster(cx).await else {
         return Ok(());
@@ -411,7 +411,8 @@ fn seek_summary(
     )
 }
 
-/// The one topic that the group reads, ignoring its retry topic. Fails unless there is certainly exactly one.
+/// The one topic that the group reads, ignoring its retry topic. Fails if there are none or several, or if that cannot
+/// be determined.
 async fn only_topic(cx: &Context, group: &str) -> Result<String, Failure> {
     let masters = Target::default().masters_or_all(cx).await?;
     let (groups, failures) = lag::read(cx, &masters, Scope::Group(group)).await?;

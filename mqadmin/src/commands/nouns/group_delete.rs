@@ -1,4 +1,4 @@
-//! `mqadmin group delete`, for groups that are named or have been idle.
+//! `mqadmin group delete`, which deletes the named groups, or all idle ones.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::queries::by_set::Kind;
 use crate::queries::lag;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
-/// How many of the idle groups the warning before the question names.
+/// How many idle groups are named in the warning that precedes the confirmation prompt.
 const MAX_NAMED_GROUPS: usize = 10;
 
 pub(super) const DELETE: CommandSpec = CommandSpec {

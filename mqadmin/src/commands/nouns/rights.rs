@@ -206,7 +206,7 @@ impl RightArgs {
         Ok(())
     }
 
-    /// A warning for each action that a wider entry, or the user's type, still allows.
+    /// A warning for each action that the user may still take, because of a broader policy entry or the user's type.
     async fn still_allowed_warnings(&self, cx: &Context, addr: &str) -> Vec<String> {
         let mut warnings = Vec::new();
         for resource in self.resources() {
@@ -250,8 +250,8 @@ fn entries_for_resource<'e>(
 
 async fn grant(cx: &Context, GrantArgs { right, source_ip }: &GrantArgs) -> Outcome {
     let addresses = source_ip.clone().unwrap_or_default().0;
-    // Among the entries with the same source addresses, merge those with the same decision into one new entry, and
-    // remove the actions from those with the opposite decision.
+    // Only entries with the same source addresses are changed. Those with the same decision (Allow or Deny) are merged
+    // into one new entry. Those with the opposite decision lose the granted actions.
     let add = |resource: &str, entries: &mut Vec<PolicyEntryInfo>| {
         let mut granted = right.actions.clone();
         for entry in entries.iter_mut() {

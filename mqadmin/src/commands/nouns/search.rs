@@ -71,10 +71,10 @@ async fn search(cx: &Context, args: &SearchArgs) -> Outcome {
         return Ok(locations_report(search.run(cx).await?, selection));
     };
     cx.record_unreached_sets_of_topic(topic).await?;
-    // Two kinds of lookup exist. `search.run` finds messages at any location, but not all brokers support it.
-    // `search_queues` finds only those in the topic's queues. The cases are:
+    // Two kinds of lookup exist. `search.run` finds messages at any *location* (a queue, a timer, a retry and so on),
+    // but not all brokers support it. `search_queues` finds only those in the topic's queues. The cases are:
     // - A search by key on a terminal shows the result of `search.run`.
-    // - Any other search shows that of `search_queues`, with the locations added.
+    // - Any other search shows the result of `search_queues`, with the locations added.
     // - If `search.run` is unavailable, only the queues are searched.
     match search
         .run(cx)
@@ -283,9 +283,8 @@ async fn track_lines(cx: &Context, message: &Delivery, tracks: &[Track]) -> Vec<
     lines.collect()
 }
 
-/// Looks up an offset id, which consists of a commit log offset and the address of the master that stored the message.
-/// That address may be outdated after a failover, so it is ignored, and the broker at `addr` is asked for the offset.
-/// The result counts only if it has the requested id and topic.
+/// Looks up an offset id at the broker `addr`. The address inside the id is ignored, because it may be outdated after a
+/// failover. The result counts only if it has the requested id and topic.
 async fn find_by_offset_id(
     cx: &Context,
     addr: &str,

@@ -83,7 +83,7 @@ impl Changes {
         Ok(changes)
     }
 
-    /// Adds the value of a dedicated option, if it was given, as if it had been written as `--set key=value`.
+    /// If an option such as `--retries` was given, adds its value as if it had been written as `--set key=value`.
     pub(super) fn with(mut self, key: &str, value: Option<impl ToString>) -> Result<Self, Failure> {
         if let Some(value) = value {
             self.insert(key, Some(value.to_string()))?;
@@ -205,7 +205,7 @@ async fn topic_in_catalog(
     }
 }
 
-/// The current settings at each set that has the topic or group, and `None` for each set that would get it.
+/// The current settings at each targeted set, or `None` where the topic or group does not exist yet.
 pub(super) async fn current_settings(
     cx: &Context,
     kind: Kind,

@@ -103,7 +103,7 @@ struct UpdateGlobalWhiteAddrArgs {
     file: Option<String>,
 }
 
-/// `-` means standard input, so that the secret is not visible in the list of processes.
+/// The value `-` reads the secret from standard input, so that the secret is not visible in the list of processes.
 pub(super) fn read_secret(text: &str) -> Result<String, Failure> {
     if text != "-" {
         return Ok(text.to_owned());

@@ -146,7 +146,7 @@ fn total_cell(broker: &BrokerState, kind: &str, from: &str, to: &str) -> Cell {
     plain_cell(at(to) - at(from))
 }
 
-/// A terminal omits `dispatchBehindBytes`, so that the only lag shown is the replication lag.
+/// On a terminal, omits the column `dispatchBehindBytes`, so that the only lag shown is the replication lag.
 pub(crate) fn members_table(members: &[BrokerState]) -> Report {
     if !dialect::is_plain_mode() {
         return Report::default().columns(members, BROKER_COLUMNS);
@@ -355,8 +355,8 @@ pub(crate) async fn update_config(cx: &Context, args: &UpdateBrokerConfigArgs) -
         .broker
         .as_ref()
         .is_some_and(|broker| broker.contains(':'));
-    // `members` is where the slaves to update are looked up. Slaves also get a new retention time, or a failover would
-    // undo the change. A broker given by its address is changed alone.
+    // The slaves to update are looked up in `members`. A new retention time always goes to the slaves too, because a
+    // failover would otherwise undo it. But a broker given by its address is changed alone.
     let members = if args.update_all_broker || is_retention_time && !is_given_by_address {
         cx.list_brokers(None).await?
     } else {

@@ -1,6 +1,6 @@
 //! `electMaster` promotes a slave to master of its broker set. The request goes to the name servers if they elect the
-//! set's master (`enableControllerMode`), and otherwise to the slave itself. `cleanBrokerMetadata` makes the electing
-//! name servers forget a member of a set.
+//! set's master (`enableControllerMode`), and otherwise to the slave itself. `cleanBrokerMetadata` makes those name
+//! servers forget a member of a set.
 
 use std::time::{Duration, Instant};
 
@@ -219,7 +219,8 @@ fn report(addr: &str, elected: &ElectedMaster) -> Report {
     ))
 }
 
-/// Waits until the set has an active master with a higher epoch than in `before`. Returns its address and details.
+/// Waits until the set has an active master with a higher epoch (election number) than in `before`. Returns its address
+/// and details.
 async fn wait_for_new_master(
     cx: &Context,
     leader: &str,
@@ -260,7 +261,7 @@ async fn wait_for_new_master(
             broker_role: config.get("brokerRole").unwrap_or_default().to_owned(),
             log_end: number(&runtime_stats, "commitLogMaxOffset"),
             old_master: before.master_address.clone(),
-            // An orderly handover is inferred: the old master was alive and in sync, and the election was not forced.
+            // Assume an orderly handover if the old master was alive and in sync, and the election was not forced.
             handed_over: was_alive(before.master_broker_id) && !by_force,
         };
         return Ok((addr, elected));
@@ -271,8 +272,8 @@ async fn wait_for_new_master(
     )))
 }
 
-/// The address of the set's most up-to-date slave, by epoch and then by end offset. The epoch comes first because a
-/// longer log may end with records that its master has lost.
+/// The address of the set's most up-to-date slave, by epoch and then by end offset. The epoch comes first, because a
+/// longer log of an older epoch may end with records that a later master lacks.
 async fn most_up_to_date_slave(cx: &Context, broker: &str) -> Result<String, Failure> {
     let members = cx.list_brokers(None).await?;
     if members.iter().all(|member| member.broker_name != broker) {

@@ -1,6 +1,6 @@
 //! The `queryMsgBy…` commands: find messages by id, key or offset, and show which groups have consumed them (their
-//! "tracks"). A message has two ids: the broker's (offset id), which encodes a broker address and a commit log offset,
-//! and the producer's (unique key), which is looked up in a topic's index.
+//! "tracks"). "Broker's id" means the offset id. The producer's id, RocketMQ's "unique key", is looked up in a topic's
+//! index.
 
 use std::fmt;
 use std::str::FromStr;
@@ -254,7 +254,7 @@ fn describe_with_body(display: &BodyDisplay, report: Report, message: &Delivery)
 pub(crate) struct Track {
     pub(crate) group: String,
     pub(crate) state: &'static str,
-    /// Why the state is unknown, or what the group's filter says of the message.
+    /// Why the state is unknown, or the verdict of the group's filter on the message.
     pub(crate) error: Option<String>,
 }
 
@@ -400,7 +400,8 @@ async fn send_again(cx: &Context, message: &Delivery) -> Outcome {
     Ok(Report::new(json!({ "original": id, "sent": receipt_json(&receipt) })).line(line))
 }
 
-/// Looks `id` up as a broker's id, and then as a producer's id, for which it returns the earliest match.
+/// Looks `id` up as a broker's id, and then as a producer's id. Of several messages with that producer's id, returns
+/// the earliest.
 async fn find_by_any_id(
     cx: &Context,
     args: &QueryMsgByIdArgs,
@@ -413,8 +414,8 @@ async fn find_by_any_id(
     let may_be_producer_id = id.len() >= 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
     let topics = match args.topic.as_deref() {
         Some(topic) => vec![topic.to_owned()],
-        // Do not search all topics if the id has the wrong form, or if a broker has answered (the error has a response
-        // code), which shows that the id was a broker's.
+        // Do not search all topics if the id cannot be a producer's id. Nor if the error has a response code: a broker
+        // has then answered at the id's address, so the id was a broker's.
         None if !may_be_producer_id || offset_id_error.code().is_some() => {
             return Err(offset_id_error.into());
         }
@@ -438,7 +439,7 @@ async fn find_by_any_id(
         )
     });
     // If nothing was found and a broker could not read its archive, the message may be there, so report that. Other
-    // failures are expected when searching many topics, such as one that the account may not read.
+    // failures are expected when searching many topics: the account may not be allowed to read them all.
     let mut failed = failed.into_iter().filter_map(Result::err);
     if first.is_none()
         && let Some(outage) =
@@ -594,7 +595,7 @@ async fn by_unique_key(cx: &Context, args: &QueryMsgByUniqueKeyArgs) -> Outcome 
     if member.is_some() {
         refuse_display_options(&args.display)?;
     }
-    // Without a cluster or period to check, have the consumer process the message by its id, without looking it up
+    // If no cluster or period has to be checked, have the consumer process the message by its id, without looking it up
     // here.
     if let Some(member) = member
         && !has_cluster_or_period

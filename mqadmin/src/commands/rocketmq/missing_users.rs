@@ -51,8 +51,8 @@ impl UsersOfSet {
         set
     }
 
-    /// Returns a warning if the new master, at address `master`, lacks users or denies access to mqadmin. It is
-    /// compared with the old master, or with another member if the old master did not answer.
+    /// Returns a warning if the new master, at address `master`, lacks users or denies access to mqadmin. Its users are
+    /// compared with the old master's, or with another member's if the old master did not answer.
     pub(super) fn warning(&self, master: &str) -> Option<String> {
         let (other, expected) = self.members.iter().find(|(addr, _)| addr != master)?;
         let remedy = format!(

@@ -87,7 +87,7 @@ pub(crate) async fn progress(cx: &Context, args: &ConsumerProgressArgs) -> Outco
         sets.contains(&queue.broker_name) && topic.is_none_or(|topic| queue.topic == topic)
     };
     let stats = group_stats(cx, group, topic).await;
-    // Warn of lost messages even if the stats could not be read: a group without offsets may have lost some too.
+    // Warn of lost messages even if the stats could not be read: a group without offsets may have lost messages too.
     for loss in losses::fetch_for_group(cx, group, args.cluster.as_deref()).await {
         if topic.is_none_or(|topic| loss.topic == topic) {
             cx.reach.warn(loss.description);

@@ -24,8 +24,8 @@ struct Replica<'a> {
     bytes_per_second: i64,
 }
 
-/// A master knows its slaves only by the ephemeral ports of their connections, so its rows cannot be matched with the
-/// slaves' own reports. They are used only if no slave has answered.
+/// A master knows its slaves only by the ephemeral ports of their connections, so its list of slaves cannot be matched
+/// with the slaves' own reports. The master's list is used only if no slave has answered.
 pub(super) fn replicas(brokers: &[(&str, HaRuntimeInfo)]) -> Report {
     let (mut report, mut rows) = (Report::default(), Vec::new());
     for (master, info) in brokers.iter().filter(|(_, info)| info.master) {

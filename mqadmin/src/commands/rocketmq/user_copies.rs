@@ -71,7 +71,7 @@ pub(super) async fn copy_acls(cx: &Context, direction: &Direction, only: Option<
     let refusals = batch
         .send(cx, &to, async |acl| cx.admin.update_acl(&to, acl).await)
         .await?;
-    // Keep what was copied, to warn of the target's policy entries that it has replaced.
+    // Keep only the copied policies, to warn of the entries that they have replaced at the target broker.
     batch
         .items
         .retain(|acl| !refusals.contains_key(&acl.subject));

@@ -172,7 +172,7 @@ pub(crate) async fn change_everywhere(
         .with_warnings(absent_warnings(cx, target).await))
 }
 
-/// A warning for each broker of the cluster that is down and misses the change. There is none if one broker was
+/// A warning for each broker of the cluster that is down and misses the change. No warning is needed if one broker was
 /// targeted, or if a catalog delivers the change later.
 async fn absent_warnings(cx: &Context, target: &Target) -> Vec<String> {
     if target.broker.is_some() || matches!(target.catalog(cx).await, Ok(Some(_))) {

@@ -17,7 +17,7 @@ struct Key {
     resource: String,
 }
 
-/// Returns a warning for each existing entry that `added` replaces by a different one. `existing` is the result of
+/// Returns a warning for each existing entry that an entry of `added` replaces and changes. `existing` is the result of
 /// reading the current policies.
 pub(crate) fn replacement_warnings(
     existing: Result<Vec<AclInfo>, Error>,

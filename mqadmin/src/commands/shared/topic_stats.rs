@@ -107,7 +107,8 @@ async fn top(cx: &Context, args: &TopArgs) -> Outcome {
     .with_failures(failures))
 }
 
-/// The bytes of the logs that belong to none of these topics, or 0 if the error of the estimates could explain them.
+/// The bytes in the logs that belong to none of these topics. The topics' sizes are estimates, so a remainder of up to
+/// a tenth of their sum counts as 0.
 fn unlisted_bytes(totals: &BTreeMap<String, TopicTotal>, sets: &[SetForecast]) -> Option<u64> {
     let listed: u64 = totals.values().filter_map(TopicTotal::bytes_on_disk).sum();
     let logs = sets

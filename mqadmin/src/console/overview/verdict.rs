@@ -54,7 +54,7 @@ fn server_problems(overview: &Overview) -> Vec<Problem> {
     problems
 }
 
-/// A warning for a lagging group that either has no members or is late.
+/// A warning for a lagging group that is paused, has no members, or is late.
 fn group_warning(group: &GroupLag) -> Option<Markup> {
     let link = group_link(&group.group);
     if group.is_paused {
@@ -99,8 +99,8 @@ fn group_problems(overview: &Overview) -> Vec<Problem> {
         .collect()
 }
 
-/// Whether the home page runs this finding's check itself. Its result is then fresher than the cached diagnosis, so the
-/// finding is left out.
+/// Whether the home page runs this finding's check itself. The page's result is then fresher, so the cached finding is
+/// left out.
 fn is_rechecked_by_home_page(finding: &Finding) -> bool {
     finding.is_server_finding
         || [

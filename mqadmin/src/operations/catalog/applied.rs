@@ -172,7 +172,8 @@ impl RevisionWaiter<'_> {
             if follows_catalog && revision(&report) >= self.target_revision {
                 return self.find_unapplied_entry(&report);
             }
-            // A slave learns of a new catalog a moment after its master, which has been found to follow it.
+            // Keep waiting for a slave that has no catalog yet. Its master follows the catalog, and the slave learns of
+            // it a moment later.
             let will_follow = follows_catalog
                 || !report.is_master && report.standing == CatalogMembership::NoCatalog;
             if !will_follow || Instant::now() >= self.deadline {

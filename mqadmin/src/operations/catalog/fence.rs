@@ -1,4 +1,4 @@
-//! Closes a site for producers and consumers, or opens it again.
+//! Fences a site, or opens it again.
 
 use std::time::Duration;
 
@@ -22,8 +22,8 @@ pub(crate) enum Fence {
     Down,
 }
 
-/// Records the fence in the catalog. `catalog` is the id that the catalog must have: both sites may have had the same
-/// address, and they have the same key and cluster name.
+/// Records the fence in the catalog. If `catalog` is given, fails unless the catalog has that id. Only the id tells the
+/// two sites apart: they have the same `--key` and cluster name, and may have had the same address.
 pub(crate) async fn set_fence(
     cx: &Context,
     cluster: &str,

@@ -1,8 +1,8 @@
 //! `cluster init`: creates a cluster's catalog. The first catalog is merged from the settings of all sets, and each set
 //! is then admitted.
 //!
-//! The same operation rebuilds a lost catalog from those copies, or finishes an interrupted run. A catalog's version
-//! consists of a random id, which changes with each rebuild, and an increasing revision.
+//! The same operation rebuilds a lost catalog from the sets' copies of it, or finishes an interrupted run. A catalog's
+//! version consists of a random id, which changes with each rebuild, and an increasing revision.
 
 use std::collections::BTreeSet;
 
@@ -121,8 +121,7 @@ impl Init<'_> {
     }
 
     async fn take_snapshot(&self, cx: &Context) -> Result<InitSnapshot, Failure> {
-        // Read the catalog first: this waits for a name server leader, without which no broker can report its
-        // membership.
+        // Read the catalog first: this waits for a name server leader, without which no broker can report its standing.
         let catalog = read_if_any(&client(cx, self.cluster)).await?;
         let (mut info, _) = cx.admin.cluster_info_with_catalogs().await?;
         let mut brokers = brokers_in(&info, Some(self.cluster))?;
@@ -253,8 +252,8 @@ impl Init<'_> {
         Ok(())
     }
 
-    /// Finishes an interrupted run by admitting the sets that have been running since before the catalog was created.
-    /// Other sets must join explicitly, because their stores may come from a backup.
+    /// Finishes an interrupted run by admitting the sets that have been running since before the catalog was created. A
+    /// set that was started later must join explicitly, because its store may come from a backup.
     async fn admit_remaining_sets(
         &self,
         cx: &Context,
@@ -269,7 +268,8 @@ impl Init<'_> {
             failures: Vec::new(),
         };
         for set in sets.iter().filter(|set| !set.is_member()) {
-            // A non-member still serves clients only if it has not been restarted since the catalog was created.
+            // A set that has not joined still serves clients only if it has not been restarted since the catalog was
+            // created.
             let outcome = if set.settings.report.serves {
                 set.join(cx, self.prefer).await
             } else {
@@ -309,7 +309,7 @@ impl InitSnapshot {
         self.registered.iter().map(String::as_str).chain(in_catalog)
     }
 
-    /// The set whose copy of the catalog has the highest revision, the first one in a tie.
+    /// The set whose copy of the catalog has the highest revision, or the first such set in a tie.
     fn newest_copy(&self) -> Option<&Candidate> {
         let with_copy = self
             .sets
@@ -326,7 +326,7 @@ impl InitSnapshot {
         let version = &catalog.version;
         let is_followed = self.sets.iter().any(|set| set.has_copy_of(version));
         let must_be_replaced = match self.newest_copy() {
-            // Sets follow this catalog: it is outdated if one has changes that the name servers have lost.
+            // Some sets follow this catalog. It is outdated if one of them has changes that the name servers have lost.
             Some(_) if is_followed => self.sets.iter().any(|set| set.is_ahead_of(version)),
             // The sets have only copies of another catalog: the higher revision wins.
             Some(newest) => revision_of(newest.applied_version()) > version.revision,
@@ -361,8 +361,8 @@ impl InitSnapshot {
         ))
     }
 
-    /// Rebuilds the entries from the copy at `newest`, or from the name servers if theirs is newer. Sets without any
-    /// copy have their settings merged in; for the others, differences are only recorded.
+    /// Rebuilds the entries from the copy at the set `newest`, or from the name servers' catalog if that is newer. The
+    /// settings of sets without any copy are merged in. For the other sets, differences are only recorded.
     fn rebuild(&self, newest: &Candidate, prefer: &[String]) -> Result<(Origin, Merge), Failure> {
         let (source, mut values) = match &self.catalog {
             Some(remaining)
@@ -374,7 +374,7 @@ impl InitSnapshot {
         };
         // Drop the tombstones of deleted topics (the kinds `Mark` and `DroppedMarks`): after a rebuild, nobody can tell
         // which messages they applied to. Drop the users too. A set keeps its users outside its copy of the catalog,
-        // with their own version, so their newest source is chosen separately.
+        // with their own version, so `newest_users` chooses them separately.
         values.retain(|key, _| {
             !matches!(
                 Kind::split(key),
@@ -395,7 +395,8 @@ impl InitSnapshot {
         Ok((Origin::Rebuilt(source.to_owned()), merge))
     }
 
-    /// The user entries of the single newest source. A union over all sets would bring deleted users back.
+    /// The user entries of the one source that has the newest users. A union over all sets would bring deleted users
+    /// back.
     fn newest_users(&self) -> Values {
         let with_users = self
             .sets
@@ -427,7 +428,7 @@ fn revision_of(version: Option<&Version>) -> i64 {
     version.map_or(ABSENT, |version| version.revision)
 }
 
-/// Records where the settings that a set has from an older copy of the catalog differ from the rebuilt one.
+/// For a set with an older copy of the catalog, records where its settings differ from the rebuilt catalog.
 fn record_differences_from_copy(merge: &mut Merge, set: &Candidate) {
     let entries = merge.values.clone();
     let catalog = Source {

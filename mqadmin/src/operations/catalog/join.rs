@@ -1,4 +1,4 @@
-//! `cluster join`: merges a set's local settings into the catalog, and then admits the set at that version.
+//! `cluster join`: merges a set's local settings into the catalog, and then admits the set at the resulting version.
 //!
 //! `cluster init` builds a new catalog from all sets at once instead. It then calls `admit_with_late_changes` for a
 //! cluster's first catalog, or `admit` for a rebuilt one.
@@ -27,8 +27,8 @@ use crate::queries::catalog::client;
 /// Long, because the master applies the whole catalog and waits for its slaves before it answers.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A set, with the settings that its master had when it was asked: those in force (`settings.own`), and its copy of the
-/// catalog, if any (`settings.copy`).
+/// A set that is about to join, with the settings that its master has reported: those in force (`settings.own`), and
+/// its copy of the catalog, if any (`settings.copy`).
 pub(crate) struct Candidate {
     pub(crate) master: BrokerAddress,
     pub(crate) settings: SetSettings,
@@ -121,9 +121,9 @@ impl Candidate {
     /// Merges the set's settings into the catalog, and admits the set. `prefer` names the side that wins a conflict:
     /// the set or the catalog.
     ///
-    /// Joining has a use for a member too. If a topic was deleted in the catalog, but the set has messages of it from
-    /// after that deletion, the set holds the deletion back and reports it as pending. Joining again merges nothing,
-    /// and only makes the set skip such deletions and keep the topics.
+    /// A set that has already joined may join again, for this case: a topic was deleted in the catalog, but the set has
+    /// stored messages of it since. The set then holds the deletion back, and reports it as pending. Joining again
+    /// merges nothing. It only makes the set skip such deletions and keep the topics.
     pub(crate) async fn join(&self, cx: &Context, prefer: &[String]) -> Result<Joined, Failure> {
         let cluster = &self.master.cluster;
         // If the set uses access control, the name servers must too, because the catalog will hold its passwords. An
@@ -202,8 +202,8 @@ impl Candidate {
         Ok(merge)
     }
 
-    /// Asks the set's master to become a member, at the catalog `version` into which its settings `local` were merged.
-    /// The master refuses with a conflict if its settings have changed since.
+    /// Asks the set's master to follow the catalog from `version` on. That version must contain `local`, the set's
+    /// settings as they were merged. The master refuses with a conflict if its settings have changed since.
     pub(super) async fn admit(
         &self,
         cx: &Context,
@@ -294,8 +294,8 @@ fn add_late_changes(
             value = (new.is_some() || !topic.sets.is_empty()).then(|| topic.encode());
         }
         if let (Some((Kind::User, _)), None) = (Kind::split(key), new) {
-            // A user was deleted. Sets detect that by a counter of deletions, which is the catalog's only entry of its
-            // kind and so has an empty name.
+            // A user was deleted. Sets detect that by a counter of deletions in the catalog. The counter is the only
+            // entry of its kind, so its name is empty.
             let mut deletions: UserDeletions = content.get("")?.unwrap_or_default();
             deletions.count += 1;
             edits.set("", &deletions);

@@ -62,14 +62,14 @@ pub(super) struct Merge {
 }
 
 impl Merge {
-    /// Builds a first catalog from the union of the sets' settings. If values differ, that of the first set in `prefer`
-    /// wins.
+    /// Builds a first catalog from the union of the sets' settings. If values differ, the first set in `prefer` wins.
     pub(super) fn of_sets(sets: &[Source<'_>], prefer: &[String]) -> Result<Self, Failure> {
         let mut merge = Self::default();
         for key in BTreeSet::from_iter(sets.iter().flat_map(|set| set.values.keys())) {
             let mut variants =
                 Vec::from_iter(sets.iter().filter_map(|set| SourceValue::at(*set, key)));
-            // A group that an operator has configured at one set overrides the automatic default ones at others.
+            // A group that an operator has configured at one set overrides the auto-created default copies at other
+            // sets.
             if variants.iter().any(|variant| !variant.is_default_group()) {
                 variants.retain(|variant| !variant.is_default_group());
             }
@@ -100,7 +100,7 @@ impl Merge {
     }
 
     /// Merges one more set into the entries. Its users are never added: its store may come from an old backup, and
-    /// would bring deleted users back.
+    /// adding them would bring deleted users back.
     pub(super) fn add(&mut self, set: Source<'_>, prefer: &[String]) -> Result<(), Failure> {
         let before = self.values.clone();
         let catalog = Source {
@@ -127,7 +127,7 @@ impl Merge {
         Ok(())
     }
 
-    /// An outcome of `None` is a conflict.
+    /// Merges a setting that the set has and the catalog lacks. An outcome of `None` is a conflict.
     fn merge_local_only(&mut self, local: SourceValue<'_>, prefer: &[String]) {
         // A group with default settings gets an entry only when an operator changes it.
         if local.is_default_group() {
@@ -166,7 +166,7 @@ impl Merge {
             return Ok(());
         }
         let mut variants = [shared, local];
-        // If the catalog already has a placement for this set, a different local one is a conflict too.
+        // If the catalog already has a placement for this set, a different placement at the set is a conflict too.
         if local.is_placed_topic() && shared.topic()?.sets.contains_key(local.source) {
             variants = variants.map(|variant| SourceValue {
                 compared_set: Some(local.source),
@@ -273,9 +273,9 @@ pub(super) struct SourceValue<'v> {
     source: &'v str,
     key: &'v str,
     value: &'v Opaque,
-    /// For a topic: the set whose placement is compared too. With `None`, placements are ignored, since different sets
-    /// may well have different ones. It is set when a set's own placement is compared with the one that the catalog has
-    /// for that set.
+    /// For a topic: the set whose placement takes part in the comparison. It is given when a set's own placement is
+    /// compared with the catalog's placement for that set. With `None`, placements are ignored, since they may well
+    /// differ between sets.
     compared_set: Option<&'v str>,
 }
 
@@ -308,7 +308,7 @@ impl<'v> SourceValue<'v> {
         self.kind() == Some(Kind::Group) && *self.value == GroupEntry::default().encode()
     }
 
-    /// Whether this entry of the catalog changes a set that lacks it.
+    /// Whether `set`, which lacks this catalog entry, would be changed by applying it.
     fn affects(&self, set: &str) -> Result<bool, Failure> {
         Ok(match self.kind() {
             Some(Kind::Topic) => self.topic()?.sets.contains_key(set),

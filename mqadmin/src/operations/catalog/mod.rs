@@ -1,8 +1,7 @@
 //! Changes to a cluster that has a catalog.
 //!
-//! Most changes are sent to the proposer. `init`, `join` and `fence` write directly to the name servers. A set that is
-//! *admitted* becomes a *member* of the catalog: from then on it applies the catalog's changes and keeps a copy of it.
-//! A broker's *standing* is its state of membership.
+//! Most changes are sent to the proposer. `init`, `join` and `fence` write directly to the name servers. To *admit* a
+//! set is the last step of joining: its master is told to follow the catalog, and the set becomes a *member*.
 
 pub(crate) mod applied;
 pub(crate) mod fence;
@@ -62,7 +61,7 @@ pub(crate) async fn edit_catalog(
             return Ok(content.version);
         }
         let mut version = content.version.clone();
-        // There are several proposals only if the edits exceed the size limit of one.
+        // The edits are split into several proposals only if they exceed the size limit of one proposal.
         for proposal in content.proposals(edits) {
             match client.propose(&proposal).await {
                 Err(refusal) if refusal.reason == Reason::Conflict => continue 'attempts,

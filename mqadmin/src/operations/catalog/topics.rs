@@ -93,8 +93,8 @@ impl PlacedTopic {
         )
     }
 
-    /// The write queues for the topic's new order configuration. Inactive sets are omitted, because producers follow
-    /// that list even where a set takes no messages.
+    /// The write queues for the topic's new order configuration. Inactive sets are omitted, because producers would
+    /// send to a listed set even though it takes no messages.
     pub(crate) fn write_queues<'p>(&self, planned: &'p PlannedConfigs) -> WriteQueues<'p> {
         let active = planned
             .iter()
@@ -104,8 +104,8 @@ impl PlacedTopic {
             .collect()
     }
 
-    /// Groups the sets into requests by their new placement. Sets whose placement stays are omitted, so that a
-    /// concurrent change of it is not overwritten.
+    /// Groups the sets into requests by their new placement. Sets whose placement stays the same are omitted, so that
+    /// the requests cannot overwrite a concurrent change there.
     fn group_into_requests<'p>(&self, planned: &'p PlannedConfigs) -> Vec<Vec<&'p str>> {
         let mut requests = BTreeMap::<_, Vec<_>>::new();
         for (set, topic) in planned {

@@ -12,8 +12,8 @@
 //! 3. For a drain, *seal* the set, so that it refuses sends.
 //! 4. Unpause each topic once its groups have no lag.
 //!
-//! After an interruption, the same command continues from the progress in the topics' entries, and the opposite command
-//! undoes it.
+//! After an interruption, the same command continues from the progress stored in the topics' catalog entries. The
+//! opposite command undoes what was done.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -51,7 +51,7 @@ impl Direction {
     }
 }
 
-/// Returns the topic changes that this required.
+/// Returns the topic moves that the drain or resume required.
 pub(crate) async fn drain_or_resume(
     session: &Session<'_>,
     set: &str,
@@ -98,7 +98,7 @@ pub(crate) async fn drain_or_resume(
     Ok(moves)
 }
 
-/// Whether `set` has the topic with these placements, and no other active set can take over its sends.
+/// Whether a topic with these placements is at `set`, and no other active set can take over its sends.
 pub(super) fn is_only_set(session: &Session<'_>, set: &str, placements: &Placements) -> bool {
     let takes_sends =
         |placement: &Placement| placement.write > 0 && perm::is_writable(placement.perm);
@@ -135,7 +135,7 @@ fn no_other_set(set: &str) -> Failure {
     ))
 }
 
-/// Fails if another command has paused this topic of the set.
+/// Fails if another command has paused this topic, and the topic has or will have queues at the set.
 fn refuse_if_paused_by_other(set: &str, topic: &str, entry: &TopicEntry) -> Result<(), Failure> {
     match entry
         .resize
@@ -201,7 +201,8 @@ async fn plan(
     Ok(moves)
 }
 
-/// For each topic whose only running, writable set is `set`, collects its other writable sets, which all lack a master.
+/// The stopped sets on which topics would depend after the drain. For each topic that can now be written only at `set`,
+/// these are its other writable sets.
 fn stopped_alternative_sets<'s>(
     session: &Session<'_>,
     set: &str,
@@ -260,8 +261,8 @@ impl Planner<'_> {
         let mut change = TopicMove::new(session, topic, entry, to, pauses)?;
         let resize = &mut change.resize;
         resize.for_set = Some(set.to_owned());
-        // The interrupted run went in the opposite direction, for example a drain that this resume undoes. Its `from`
-        // is what this command wants, and `Aborting` makes the move end there instead of at `to`.
+        // The interrupted run went in the opposite direction, for example a drain that this resume undoes. So this
+        // command wants that run's `from`. With `Aborting`, the move ends at `from` instead of `to`.
         if unfinished.is_some()
             && !direction.is_goal_reached(set, &resize.to)
             && direction.is_goal_reached(set, &resize.from)
@@ -272,8 +273,8 @@ impl Planner<'_> {
             if resize.step == ResizeStep::Aborting {
                 resize.step = ResizeStep::Switched;
             }
-            // A new move at an inactive set. Producers see no write queues there, even if `updateTopic -c` has
-            // configured some. So record 0 in `from`, the state to which an abort would return.
+            // This is a new move, and the set is inactive. Producers see no write queues there, even if
+            // `updateTopic -c` has configured some. So record 0 in `from`, the state to which an abort would return.
             if unfinished.is_none() && !session.is_active(set) {
                 resize
                     .from
@@ -371,7 +372,7 @@ async fn execute_moves(
                 return Err(concurrent_change_error(set));
             }
             entry.sealed = direction == Direction::Drain;
-            // An urgent edit may use the reserved space of a full catalog.
+            // Mark the edit as urgent, so that it may use the reserved space of a full catalog.
             edits.is_urgent = true;
             edits.set(set, &entry);
             Ok(())

@@ -1,5 +1,6 @@
 //! Checks whether a set can host a topic. It must keep messages for the topic's retention time, which may need an
-//! archive. If a filter is attached to the topic, it also needs a filter server. Both are configured per set.
+//! archive. If a filter is attached to the topic, it also needs a filter server. Each set configures its own archive
+//! and filter servers.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +19,7 @@ pub(super) struct SetCapabilities {
     max_retention_hours: Option<i64>,
     /// The topics with filters that the set cannot run.
     unfilterable_topics: BTreeSet<String>,
-    /// Where classic clients reach the set's gateways.
+    /// The address at which classic clients reach the set's gateways.
     advertised: Option<String>,
 }
 
@@ -66,7 +67,8 @@ impl SetCapabilities {
         }
     }
 
-    /// Fails if the classic clients of `other` would lose the route of a topic that this set gets too.
+    /// Fails if this set advertises no address, or the same one as `other`. Classic clients that use the gateways of
+    /// `other` would then get no route for a topic with queues at this set.
     pub(super) fn check_address(&self, other: &Self) -> Result<(), Failure> {
         let (address, other_address) = (self.advertised.as_deref(), other.advertised.as_deref());
         address_conflict(&self.set, address, &other.set, other_address)

@@ -6,9 +6,9 @@
 //! 2. `Switched`: the topic has its new write queues. Sends resume when its groups have consumed the old queues.
 //! 3. `Shrinking`: the queues to be removed are still readable.
 //!
-//! A command calls `switch` (steps 1 and 2), `propagate_routes` if it has to wait for producers, and `unpause`. That
-//! ends the resize, or enters step 3 if there are queues to remove, which is left to the caller. All topics of one
-//! command take each step together, so that they share the waits.
+//! A command calls `switch` (steps 1 and 2), `propagate_routes` if it has to wait for producers, and `unpause`.
+//! `unpause` ends the resize, or enters step 3 if there are queues to remove. The caller removes those. All topics of
+//! one command take each step together, so that they share the waits.
 //!
 //! A paused resize is undone with the same calls, in the step `Aborting`: the target is then the old placements.
 
@@ -71,7 +71,7 @@ impl TopicMove {
         })
     }
 
-    /// Whether the move pauses sends. A move that does not begins at the last step, `Shrinking`.
+    /// Whether the move pauses sends. A move without a pause begins at the last step, `Shrinking`.
     pub(crate) fn pauses(&self) -> bool {
         self.resize.step != ResizeStep::Shrinking
     }
@@ -120,7 +120,7 @@ impl TopicMove {
             .map(String::as_str)
     }
 
-    /// The topic's current catalog entry. An auto-created topic that has none yet gets the planned one.
+    /// The topic's current catalog entry. For an auto-created topic that has no entry yet, returns `base_entry`.
     fn entry(&self, session: &Session<'_>) -> Result<TopicEntry, Failure> {
         session
             .get(&self.topic)?
@@ -253,8 +253,8 @@ impl Session<'_> {
             self.wait_for_new_routes(moves).await?;
             self.wait_for_clients(self.args.route_wait, "producers to fetch the new routes")
                 .await?;
-            // Store the key mappings again: an earlier command, whose resize this one has taken over, may have
-            // overwritten them late. If they were still right, the routes are final. Otherwise wait once more.
+            // Store the key mappings again. If this command has taken the resize over, the earlier command may have
+            // overwritten them since. If they were unchanged, the routes are final. Otherwise wait once more.
             if !self.store_key_mappings(moves).await? {
                 return Ok(());
             }
@@ -360,8 +360,8 @@ impl Session<'_> {
         ))
     }
 
-    /// Fails if a set cannot keep a topic's messages for their retention time, or gains queues but cannot run the
-    /// topic's filters.
+    /// Fails if a set cannot keep a topic's messages for their retention time. Also fails if a set gains queues of a
+    /// topic whose filters it cannot run.
     async fn check_capabilities(&self, moves: &[&TopicMove]) -> Result<(), Failure> {
         let mut by_set = BTreeMap::new();
         for topic_move in moves {
@@ -427,7 +427,8 @@ impl Session<'_> {
             &Vec::from_iter(topics.iter().map(String::as_str)),
         )
         .await?;
-        // A RocketMQ consumer fetches its route, and rebalances up to 20 s later.
+        // A RocketMQ consumer rebalances up to 20 s after it has fetched its route, so wait twice as long as for
+        // producers.
         self.wait_for_clients(
             self.args.route_wait.saturating_mul(2),
             "broadcasting groups to find the new queues",
@@ -480,7 +481,7 @@ impl Session<'_> {
                 let mut entry: TopicEntry = self
                     .get(&topic_move.topic)?
                     .ok_or_else(|| concurrent_change_error(&topic_move.topic))?;
-                // An entry that this run does not own is acceptable only if its resize has ended at this move's target.
+                // If this run does not own the entry, its resize must have ended at this move's target.
                 if self.owns(&entry) {
                     edit(topic_move, &mut entry);
                     edits.set(&topic_move.topic, &entry);

@@ -38,8 +38,8 @@ pub(super) async fn reopen(session: &Session<'_>, set: &str) -> Result<(), Failu
         // The broker counts some messages without reading them. Such an item has no topic, and may belong to any.
         let may_belong =
             |item: &RemainingMessages| item.topic.as_ref().is_none_or(|name| *name == topic);
-        // The topic was once at this set (`left`), and may have abandoned messages there. Its placement with the most
-        // queues at another set is the first guess for the queue count.
+        // The topic was once at this set (`left`), and may have abandoned messages there. As a first guess of its queue
+        // count there, take its largest count at another set.
         if entry.left.contains(set)
             && abandoned.iter().any(may_belong)
             && let Some(largest_placement) = entry.sets.values().max_by_key(|other| other.read)

@@ -1,6 +1,6 @@
 //! `topic resize`: changes a topic's placements.
 //!
-//! An ordered topic is resized in these steps (`run`), and any other topic without the pause:
+//! `run` resizes an ordered topic in these steps. For any other topic it skips the pause.
 //!
 //! 1. Pause the sends (`ResizeStep::Closed`).
 //! 2. Switch to the new write queues (`Switched`), and wait until producers have the new routes.
@@ -147,8 +147,8 @@ async fn plan_and_run(
     })?;
     let change = plan(&snapshot, entry)?;
     let to = &change.resize.to;
-    // Refuse if an earlier resize has paused the topic and this command cannot continue it: it has another target, it
-    // belongs to the drain or resume of a whole set (`for_set`), or it is being aborted.
+    // Refuse if an earlier resize has paused the topic, and this command cannot continue that resize. This is so if the
+    // resize has another target, belongs to the drain or resume of a set (`for_set`), or is being aborted.
     if let Some(resize) = entry.resize.as_ref().filter(|_| entry.is_paused())
         && (resize.to != *to || resize.for_set.is_some() || resize.step == ResizeStep::Aborting)
     {
@@ -212,9 +212,9 @@ pub(crate) async fn abort(session: &Session<'_>, topic: &str) -> Result<Resized,
     }
     let mut change = TopicMove::new(session, topic, &entry, resize.to.clone(), true)?;
     change.resize.step = ResizeStep::Aborting;
-    // In the step `Closed`, sends are paused but no queue has changed, so ending the pause is enough. That does nothing
-    // if another run has advanced the resize meanwhile. Producers may then have seen the new queues, so the full abort
-    // below follows: it takes the steps of a resize, with the old placements as the target.
+    // In the step `Closed`, sends are paused but no queue has changed, so ending the pause is enough. But if another
+    // run has advanced the resize meanwhile, `unpause_unswitched` does nothing. Producers may then have seen the new
+    // queues, so the full abort below follows: it takes the steps of a resize, with the old placements as the target.
     if resize.step == ResizeStep::Closed && !session.cx.dry_run {
         session
             .unpause_unswitched(&|name, current| name == topic && current == resize)
@@ -235,7 +235,8 @@ pub(crate) async fn abort(session: &Session<'_>, topic: &str) -> Result<Resized,
         .map_err(|failure| session.with_paused_topics(failure, &abort_command))
 }
 
-/// The placements that the request asks for. Without `--queues` and `--sets`, those of the resize in progress.
+/// The placements that the request asks for. Without `--queues` and `--sets`, returns the target of the resize in
+/// progress.
 fn target_placements(
     session: &Session<'_>,
     entry: &TopicEntry,
@@ -312,8 +313,8 @@ async fn run(session: &Session<'_>, change: TopicMove) -> Result<Resized, Failur
     Ok(Resized { change, remains })
 }
 
-/// Removes the old queues once they are consumed. Waits for that only if all groups with messages left have connected
-/// consumers. Otherwise keeps the queues, and returns what is left in them.
+/// Removes the old queues once they are consumed. It waits for this only if every group with messages left has
+/// connected consumers. Otherwise keeps the queues, and returns what is left in them.
 async fn remove_old_queues(
     session: &Session<'_>,
     change: &TopicMove,
@@ -343,8 +344,8 @@ async fn remove_old_queues(
                     remains.extend(session.remaining_messages(set, &query).await?.items);
                 }
             }
-            // Consumers are connected for all that is left. `not_yet` makes `retry` ask again, until `--wait` has
-            // passed.
+            // Every remaining message has a connected consumer, so waiting can help. `not_yet` makes `retry` ask again,
+            // until `--wait` has passed.
             if !remains.is_empty() && remains.iter().all(|item| item.has_members) {
                 return not_yet(format!(
                     "sends go to the new queues, but the old ones are not consumed: {}",

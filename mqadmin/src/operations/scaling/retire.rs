@@ -20,8 +20,8 @@ pub(crate) async fn retire(
     abandoned: &BTreeSet<RemainsKind>,
 ) -> Result<Vec<RemainingMessages>, Failure> {
     let was_retired = session.require_broker_set(set)?.state == SetState::Retired;
-    // If the set has no master, its messages cannot be counted, so the user must abandon all kinds. The drain is then
-    // done here, and no step waits for the set to respond.
+    // If the set has no master, its messages cannot be counted, so the user must give `--abandon all`. The drain is
+    // then done here, and no step waits for the set to respond.
     if !session.masters().await?.contains_key(set) {
         if !was_retired && abandoned.len() < RemainsKind::ALL.len() {
             return Err(Failure::Unreached(format!(
@@ -175,7 +175,7 @@ async fn remove_placements(session: &Session<'_>, set: &str) -> Result<(), Failu
                         // Take the resize over: the command that started it would otherwise put the set's queues back.
                         resize.owner = session.run_id;
                     }
-                    // End a resize that has thereby reached its target.
+                    // If the resize has reached its target by losing this set, end it.
                     entry.resize.take_if(|resize| resize.to == entry.sets);
                     edits.set(&topic, &entry);
                 }

@@ -199,8 +199,8 @@ async fn name_servers(session: &Session<'_>) -> BTreeSet<String> {
             );
         }
     }
-    // The peer list is longer, so the command line omits some name servers. Only then is the list used, because it may
-    // have addresses that this machine cannot reach.
+    // Add the peers only if the command line omits some name servers, because this machine may be unable to reach the
+    // peers' addresses.
     if peers.len() > servers.len() {
         servers.extend(peers);
     }

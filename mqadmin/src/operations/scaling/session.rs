@@ -78,7 +78,7 @@ pub(crate) struct Session<'c> {
     pub(super) run_id: i64,
     /// The topics whose resizes this run owns.
     pub(super) owned_topics: RefCell<BTreeSet<String>>,
-    /// Sets without a master that no step waits for, such as those of `--without`.
+    /// The sets that no step waits for because they have no master, such as those of `--without`.
     pub(super) skipped_sets: BTreeSet<String>,
     /// The topics that the user has declared as ordered, in addition to those that are detected.
     pub(crate) ordered_topics: &'c [String],
@@ -86,7 +86,7 @@ pub(crate) struct Session<'c> {
     content: RefCell<Content>,
 }
 
-/// The error with which an attempt of `Session::retry` says what it is still waiting for.
+/// The error that an attempt of `Session::retry` returns to say what it is still waiting for.
 pub(super) fn not_yet<T>(why: String) -> Result<T, Failure> {
     Err(Failure::Refused(why))
 }
@@ -292,7 +292,7 @@ impl<'c> Session<'c> {
         self.skipped_sets.contains(set)
     }
 
-    /// Waits until the master of each of these sets has applied the entries of these topics, and its set's own entry.
+    /// Waits until the master of each of these sets has applied the catalog entries of these topics and of its own set.
     pub(super) async fn wait_until_applied(
         &self,
         sets: &BTreeSet<&str>,

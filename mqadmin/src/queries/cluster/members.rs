@@ -2,7 +2,7 @@
 //!
 //! Three sources are combined:
 //! - The routes, which forget a broker that stops.
-//! - The name servers' election state, which remembers it, but needs a majority of the name servers.
+//! - The name servers' election state, which remembers a stopped broker, but needs a majority of the name servers.
 //! - The `Deployment` that each running `minimq node` process reports. It has that process's `--peers` option, which
 //!   lists all members of its set.
 
@@ -60,8 +60,8 @@ impl Sources<'_> {
             .filter_map(|server| server.deployment.as_ref())
     }
 
-    /// A set without nodes for each name in any source. The election state names no cluster, so a set known only from
-    /// there has an empty cluster name.
+    /// Creates a set without nodes for each set name that any source knows. The election state names no cluster, so a
+    /// set known only from there has an empty cluster name.
     fn empty_sets(&self) -> Vec<BrokerSet> {
         let mut clusters = BTreeMap::from_iter(
             self.election_state
@@ -144,9 +144,9 @@ fn add_members_from_election_state(set: &mut BrokerSet, elected: &ReplicasInfo) 
 /// Matches the entry `id` of `--peers` with a node that the set already has, and returns that node's address. `None` if
 /// there is no such node.
 ///
-/// Comparing addresses is not enough: a broker that sets `brokerIP1` registers under another address than `--peers`
-/// has. So nodes are matched by id. A node's id comes from the first source that has one: its own report, the election
-/// state, or the position of its address in `--peers`.
+/// Comparing addresses is not enough: a broker that sets `brokerIP1` registers under an address that differs from the
+/// one in `--peers`. So nodes are matched by id. A node's id comes from the first source that has one: its own report,
+/// the election state, or the position of its address in `--peers`.
 fn advertised_addr<'s>(set: &'s BrokerSet, list: &Deployment, id: i64) -> Option<&'s str> {
     let id_of = |node: &Node| {
         let listed = (0..)
@@ -169,8 +169,8 @@ fn advertised_addr<'s>(set: &'s BrokerSet, list: &Deployment, id: i64) -> Option
         .map(Node::addr)
 }
 
-/// Whether an unregistered broker is worth querying. A running broker is in no route until it has become master or
-/// slave. But querying one that is known to be down would only cost a timeout.
+/// Whether an unregistered broker is worth querying. It may be running, because a broker is in no route until it has
+/// become master or slave. But if it is known to be down, a query would only cost a timeout.
 fn may_be_running(node: &Node) -> bool {
     match &node.name_server {
         Some(server) => !server.state.is_unreachable(),

@@ -132,8 +132,8 @@ fn lack_majority(name_servers: &[NameServer]) -> bool {
         .iter()
         .filter(|server| server.elections != Elections::Unknown)
         .peekable();
-    // The majority is lost if each voter knows no leader, or at least half of its group is unreachable. The second test
-    // is needed because a survivor still reports its old leader for some seconds.
+    // The majority is lost if each voter either knows no leader, or belongs to a group of which at least half is
+    // unreachable. The second test is needed because a survivor still reports its old leader for some seconds.
     voters.peek().is_some()
         && voters.all(|server| {
             server.elections == Elections::NoLeader

@@ -182,7 +182,7 @@ impl Node {
     }
 
     /// Whether the set could rely on this node after losing another. The node must be able to store messages, and be
-    /// either in sync or merely slow. A disk failure other than a full or hung disk means a slow disk, and such a
+    /// either in sync or merely slow. A disk that reports a failure but is neither full nor hung is merely slow. Such a
     /// member rejoins the in-sync replicas when it is needed.
     pub(super) fn is_dependable(&self) -> bool {
         let can_store = !self.is_disk_full()

@@ -14,7 +14,7 @@ pub(crate) struct BrokerSet {
     pub(crate) name: String,
     /// The members, including those that are down. Empty if only the set's name is known.
     pub(crate) nodes: Vec<Node>,
-    /// Whether the routes keep producers away from a master that would take their messages.
+    /// Whether the routes mark the set as not writable, although its master would accept messages.
     pub(crate) has_closed_routes: bool,
 }
 
@@ -60,7 +60,8 @@ impl BrokerSet {
         &mut self.nodes[index]
     }
 
-    /// Looks at the route of the topic that is named after the set. A set that is being drained is closed on purpose.
+    /// Sets `has_closed_routes` from the route of the topic that is named after the set. Skips a draining or retired
+    /// set, whose routes are closed on purpose.
     pub(super) async fn check_routes(&mut self, cx: &Context, topology: &Topology) {
         let is_active = |catalog: &CatalogView| {
             catalog

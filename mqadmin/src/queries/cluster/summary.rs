@@ -50,7 +50,7 @@ impl ClusterState {
             names_with(&|availability| availability == worst),
             names_with(&|availability| *availability >= SendAvailability::OneCopy),
         );
-        // Describe the worst state, and name its sets unless all are in it.
+        // Describe the worst state. Name the sets in that state, unless all sets are in it.
         let scope = if affected.len() < sets.len() {
             format!(" to {}", affected.join(", "))
         } else {
@@ -78,7 +78,7 @@ impl ClusterState {
     fn running_count_text(&self) -> String {
         let noun = self.noun();
         let running: usize = self.sets.iter().map(BrokerSet::running_count).sum();
-        // A set whose members are unknown has at least one.
+        // A set whose members are unknown counts as one member.
         let total: usize = self.sets.iter().map(|set| set.nodes.len().max(1)).sum();
         let verb = if running == 1 { "runs" } else { "run" };
         let is_total_unknown = self.sets.iter().any(|set| set.nodes.is_empty())
@@ -190,7 +190,7 @@ fn master_send_problem(master: &Node) -> Option<SendAvailability> {
     } else if master.failure(ProblemKind::Sends).is_some() {
         SendAvailability::Refused(format!("the master {name} reports a problem"))
     // `master.is_disk_full()` above is the broker's own report. `broker.is_disk_full()` also guesses from the disk
-    // usage, so here sends only may fail.
+    // usage, so it yields only `MayFail`.
     } else if broker.is_disk_full() {
         SendAvailability::MayFail("the master's disk is nearly full")
     } else if is_unready || master.failure(ProblemKind::Server).is_some() {

@@ -1,4 +1,4 @@
-//! Checks the catalog. A broker's own errors in applying it appear in that broker's health instead.
+//! Checks the catalog. A broker's errors in applying the catalog appear in that broker's health instead.
 
 use minimq_client::internal::catalog_client;
 use minimq_protocol::internal::catalog::content::Content;

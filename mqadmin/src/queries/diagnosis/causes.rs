@@ -40,7 +40,7 @@ fn is_listed_last(subject: &str, list: &str) -> bool {
         .is_some_and(|before| before.is_empty() || before.ends_with(", "))
 }
 
-/// One finding covers both the broker and the name server of a lost node.
+/// Whether the node is lost. One finding then covers both its broker and its name server.
 pub(super) fn is_lost(state: &ClusterState, node: &Node) -> bool {
     state.layout == Layout::Nodes
         && !node.is_running()
@@ -62,8 +62,8 @@ pub(super) fn is_halted_by_lost_nodes(state: &ClusterState, set: &BrokerSet) -> 
         && (set.lacks_members() || set.master().is_none())
 }
 
-/// The advice to force an election, if the set waits for a member that is down because no running one is known to have
-/// all acknowledged messages.
+/// The advice to force an election, if the set needs it. That is when no running member is known to have all
+/// acknowledged messages, so that the set waits for a member that is down.
 pub(super) fn forced_election(set: &BrokerSet) -> Option<String> {
     let running = || set.nodes.iter().filter(|node| node.is_running());
     let is_unelectable = |node: &Node| {
@@ -75,7 +75,8 @@ pub(super) fn forced_election(set: &BrokerSet) -> Option<String> {
         && set.running_count() < set.nodes.len()
         && running().all(is_unelectable);
     let epoch = |node: &Node| node.broker.stat("commitLogEpoch")?.parse::<i64>().ok();
-    // A member with an empty disk has no users yet, so it does not tell its log.
+    // Skip members without stats. One with an empty disk has no users yet, and so refuses the request for its log
+    // position.
     let best = running()
         .filter(|node| node.broker.stats.is_ok())
         .max_by_key(|node| (epoch(node), node.broker.log_end()));
@@ -86,7 +87,7 @@ pub(super) fn forced_election(set: &BrokerSet) -> Option<String> {
     ))
 }
 
-/// Whether a problem of a running node follows from the loss of others.
+/// Whether a running node's problem is caused by lost nodes.
 pub(super) fn is_symptom(state: &ClusterState, set: &BrokerSet, problem: &Problem) -> bool {
     match problem.kind {
         _ if problem.impact == Impact::Warning => false,

@@ -28,7 +28,7 @@ struct DriftCategory {
     kind: &'static str,
     noun: &'static str,
     reason: &'static str,
-    /// The words of `mqadmin` that give an item of this name a value, up to `KEY=VALUE`.
+    /// Builds the start of the `mqadmin` command that changes the named item. `KEY=VALUE` is appended to it.
     command: fn(&str) -> String,
 }
 
@@ -103,8 +103,9 @@ impl DriftCategory {
         )
     }
 
-    /// Adds a finding for each topic, group, account or cluster whose settings at some set differ from those at the
-    /// first set that has it. `tables[i]` belongs to `sets[i]`. A set that lacks the item is not reported.
+    /// Adds a finding for each item (topic, group, account or cluster) whose settings differ between sets. Each set is
+    /// compared with the first set that has the item. `tables[i]` belongs to `sets[i]`. A set that lacks the item is
+    /// not reported.
     fn report_differences(
         &self,
         sets: &[&BrokerAddress],

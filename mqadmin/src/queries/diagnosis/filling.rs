@@ -1,4 +1,4 @@
-//! Finds a topic that is about to fill a disk, and so to stop the sends of all others.
+//! Finds a topic that is about to fill a disk, which would stop the sends to all other topics.
 
 use minimq_protocol::internal::attributes::LOG_BYTES;
 use minimq_protocol::internal::usage::UsageQuery;
@@ -9,9 +9,9 @@ use crate::output::text;
 use crate::queries::cluster::Node;
 use crate::queries::disk::Forecast;
 
-/// A growing topic is reported once it takes one part in this many of the space that the log can have.
+/// A growing topic is reported once it takes 1/`WARNING_PARTS` of the space available to the log.
 const WARNING_PARTS: u64 = 4;
-/// The suggested quota is one part in this many, unless the topic already has more.
+/// The suggested quota is 1/`QUOTA_PARTS` of that space, or the topic's current size if that is larger.
 const QUOTA_PARTS: u64 = 2;
 
 pub(super) async fn examine(

@@ -20,9 +20,9 @@ use crate::queries::dead_letters;
 use crate::queries::lag::{self, GroupLag, Scope, Trend};
 use crate::queries::progress::{GroupProgress, with_members};
 
-/// Maximum number of groups whose members are asked for their queues, which takes a request to every member.
+/// Maximum number of groups whose members are asked for their queues. Each member costs one request.
 const MAX_QUERIED_GROUPS: usize = 200;
-/// A group that has been idle for a shorter time may just be restarting, so nothing suggests deleting it.
+/// Deleting a group is suggested only after it has been idle this long. Before that, it may just be restarting.
 const ABANDONED_AFTER: Duration = Duration::from_secs(86_400);
 
 /// Returns the errors that left the check incomplete.
@@ -51,8 +51,8 @@ pub(super) async fn examine(
         )
         .with_group(group)
     }));
-    // `masters` are the brokers that answered earlier in the diagnosis. Keep only their errors, since the others were
-    // already reported as unreachable.
+    // `masters` are the brokers that answered earlier in the diagnosis. Keep only their errors, since the other brokers
+    // were already reported as unreachable.
     let failures = failures
         .into_iter()
         .filter(|text| {
@@ -68,7 +68,7 @@ pub(super) async fn examine(
     let reports = check_members(cx, &groups, findings).await;
     check_unowned_queues(cx, &reports, &received, findings).await;
     let stuck = stuck::examine(cx, &groups, &reports, &received, limits).await;
-    // A group that is stuck falls behind too, which would be the same cause again.
+    // A stuck group also falls behind. Skip its lag, so that the cause is reported only once.
     let stuck_groups = BTreeSet::from_iter(stuck.iter().filter_map(|found| found.group.as_ref()));
     let others = lags.iter().filter(|lag| !stuck_groups.contains(&lag.group));
     findings.extend(others.filter_map(|lag| find_lag_problem(lag, limits.late_after())));
@@ -79,7 +79,8 @@ pub(super) async fn examine(
     Ok(failures)
 }
 
-/// Finds subscriptions to topics that do not exist. The topics of a set that is down would look the same.
+/// Finds subscriptions to topics that do not exist. Call it only if all sets have a master, or the topics of a stopped
+/// set would seem not to exist.
 async fn check_subscribed_topics(
     cx: &Context,
     groups: &[GroupProgress],
@@ -262,7 +263,7 @@ async fn check_members<'g>(
     let mut reports = Vec::new();
     for (group, answer) in asked.iter().zip(answers) {
         match answer {
-            // Receiving members own no queues, so such a group is checked only for members that pull as well.
+            // Members in receive mode own no queues. So for such a group, check only whether other members pull.
             Ok(members) if members.values().any(is_receiving_member) => {
                 let pulls = members.values().any(|info| !info.mq_table.is_empty());
                 findings.extend(pulls.then(|| {
@@ -340,7 +341,7 @@ async fn received_queues<'g>(cx: &Context, groups: &'g [GroupProgress]) -> Recei
     received
 }
 
-/// Finds groups that receive a topic of type FIFO without order, or that have too many messages in flight.
+/// Finds groups in receive mode that read a FIFO topic without keeping its order, or have too many messages in flight.
 fn check_receiving_groups(received: &ReceivedByGroup<'_>, findings: &mut Vec<Finding>) {
     for (group, queues) in received {
         let full = queues

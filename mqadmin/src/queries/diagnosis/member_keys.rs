@@ -30,7 +30,7 @@ const STATIC_KEYS: [&str; 7] = [
 /// Keys that matter only on a master. They are compared only if masters are elected, because a slave with a fixed role
 /// often leaves them unset.
 const MASTER_KEYS: [&str; 2] = ["flushDiskType", "minInSyncReplicas"];
-/// A key that only mini-MQ brokers have. Of an Apache RocketMQ broker, only the retention keys are compared, because
+/// A key that only mini-MQ brokers have. For an Apache RocketMQ broker, only the retention keys are compared, because
 /// its other defaults differ.
 const MINIMQ_ONLY_KEY: &str = "maxHeldPulls";
 
@@ -81,7 +81,7 @@ fn difference_finding(set: &str, key: &str, members: &BTreeMap<&str, &str>) -> F
             "how the set behaves depends on which member is master",
         ),
     };
-    // The largest number, because a smaller time or limit could lose messages.
+    // Suggest the largest number, because a smaller time or limit could lose messages.
     let suggested = members
         .iter()
         .max_by_key(|(_, value)| value.parse::<i64>().ok());

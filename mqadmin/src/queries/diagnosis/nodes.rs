@@ -56,7 +56,7 @@ fn node_down_finding(state: &ClusterState, set: &BrokerSet, node: &Node) -> Find
     let start = "start `minimq node` on that machine, or on a new one with the same name and options. If it runs, \
                  check its log and its network";
     let remedy = match causes::forced_election(set) {
-        // A new machine would not end the wait.
+        // Do not suggest a new machine: the set waits for the data on this one.
         Some(forcing) => format!("start `minimq node` on that machine, with its data. {forcing}"),
         None => start.to_owned(),
     };
@@ -110,8 +110,8 @@ fn unregistered_finding(node: &Node) -> Finding {
 /// The findings for the problems that a node reports about itself. Problems caused by its disk are replaced by one disk
 /// finding, and mere symptoms of other nodes being down are omitted.
 fn reported_problem_findings(state: &ClusterState, set: &BrokerSet, node: &Node) -> Vec<Finding> {
-    // Skip the replication error: the replication check reports it with a better remedy. It also explains why a slave
-    // is behind.
+    // Skip the replication error: the replication check reports it with a better remedy. If a slave has that error,
+    // skip its other replication problems too, since they follow from it.
     let replication_error = node
         .replication
         .as_ref()

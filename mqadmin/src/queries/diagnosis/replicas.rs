@@ -189,8 +189,8 @@ fn check_has_slaves(layout: Layout, set: &BrokerSet, master: &Node) -> Option<Fi
             remedy,
         ));
     }
-    // Nothing is wrong if a slave is connected. Without a replication report, assume that all other running members
-    // are.
+    // Nothing is wrong if a slave is connected. Without a replication report, assume that all other running members are
+    // connected.
     if info.map_or(set.running_count() - 1, |info| {
         info.ha_connection_info.len()
     }) > 0
@@ -230,7 +230,8 @@ fn check_has_slaves(layout: Layout, set: &BrokerSet, master: &Node) -> Option<Fi
 
 fn check_replicating(slave: &Node) -> Option<Finding> {
     let error = slave.replication.as_ref()?.trouble.as_ref()?;
-    // A slave that merely cannot reach its master stays ready.
+    // A slave that merely cannot reach its master still reports itself as ready. So if it is not ready, waiting will
+    // not help.
     let needs_operator = (slave.problems())
         .any(|problem| problem.impact == Impact::NotReady && problem.reason.starts_with(error));
     let remedy = match needs_operator {
@@ -276,8 +277,8 @@ fn same_set(member: &BrokerAddress, other: &BrokerAddress) -> bool {
 async fn accounts_digest(cx: &Context, broker: &BrokerAddress) -> Option<String> {
     let request = Command::request(request::GET_BROKER_CLUSTER_ACL_INFO);
     let answer = cx.admin.raw(&broker.addr, request).await.ok()?;
-    // A broker that refuses the account, or has no access control, gets an empty digest, so that it differs from one
-    // that answers.
+    // A broker that refuses the account, or has no access control, gets an empty digest. It then differs from any
+    // broker that returns a digest.
     match answer.code {
         response::SYSTEM_ERROR | response::NO_PERMISSION => Some(String::new()),
         _ => answer.ext.get(DIGEST_FIELD).map(str::to_owned),
@@ -301,8 +302,8 @@ pub(super) async fn differing_accounts<'p>(
     differing.map(|(broker, _)| (first, broker)).collect()
 }
 
-/// Adds a finding for each broker whose accounts or white lists differ from those of its master. Without a master,
-/// no member could have copied them.
+/// Adds a finding for each broker whose accounts or white lists differ from those of its master. Skips sets without a
+/// master, because their members have nobody to copy from.
 pub(super) async fn check_accounts(
     cx: &Context,
     alive: &[&BrokerAddress],
@@ -333,7 +334,7 @@ pub(super) async fn check_accounts(
     }
 }
 
-/// Members without a filter server in a set where another has one.
+/// Finds the members that lack a filter server, although another member of their set has one.
 fn check_filter_servers(state: &ClusterState, set: &BrokerSet) -> Vec<Finding> {
     let has_filter_server = |node: &Node| {
         state

@@ -8,7 +8,7 @@ use crate::queries::overview::FilterServerState;
 pub(super) fn examine(state: &ClusterState) -> Vec<Finding> {
     let mut findings = disagreements(state);
     // Name servers are matched to nodes by address. That fails if this tool's `-n` and the nodes' `--peers` spell a
-    // host differently. These are the nodes that are down and whose name server was not matched.
+    // host differently. Collect the lost nodes whose name server was not matched.
     let mut unmatched_lost_nodes = causes::lost_nodes(state)
         .filter(|node| node.name_server_addr().is_some() && node.name_server.is_none());
     for server in &state.name_servers {
@@ -18,7 +18,8 @@ pub(super) fn examine(state: &ClusterState) -> Vec<Finding> {
                 .is_some_and(|name_server| name_server.addr == server.addr)
         });
         // Skip a matched name server if it answers or if its whole node is down; the node's findings cover both cases.
-        // Assume that an unmatched, unreachable name server belongs to one of the unmatched nodes, while any is left.
+        // Assume that an unmatched, unreachable name server belongs to one of the unmatched nodes, as long as such a
+        // node is left.
         let is_reported_with_node = match node {
             Some(node) => server.brokers.is_ok() || !node.is_running(),
             None => server.state.is_unreachable() && unmatched_lost_nodes.next().is_some(),

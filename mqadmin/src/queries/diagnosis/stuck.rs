@@ -1,8 +1,10 @@
-//! Finds messages that a consumer's handler does not finish, by watching its members for a while.
+//! Finds messages that a consumer's handler does not finish. Each member is *watched* for a while: it is asked
+//! repeatedly for its state, and each answer is a *look*. A queue is *still* if its first unfinished message is the
+//! same at every look.
 //!
-//! A member's queues share its threads, so a queue that stands still may only be waiting for its turn. A message is
-//! therefore named only on two kinds of evidence. It has been in a handler all the time. And the fault lies with this
-//! message: it is the only such one, or the member's handlers return for others.
+//! A member's queues share its threads, so a still queue may only be waiting for its turn. A message is therefore
+//! reported only if two things hold. First, it has been in a handler throughout. Second, the message itself is at
+//! fault: no other queue is still, or the member finishes other messages.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,20 +24,19 @@ use crate::output::text;
 use crate::queries::one_queue::{describe_message, first_unfinished, message_at};
 use crate::queries::progress::GroupProgress;
 
-/// How often a consumer is asked within the time of `--stuck`.
+/// The number of looks within the time of `--stuck`.
 const LOOKS: u32 = 10;
-/// A watch goes on for up to this many further looks, for a message that was first seen in a handler during one of
-/// them.
+/// If a message is first seen in a handler at a later look, the watch is extended by as many looks, up to this number.
 const EXTRA_LOOKS: u32 = LOOKS / 2;
-/// A message is slow rather than stuck, unless it has taken this many times as long as its handler usually does.
+/// A message counts as stuck only after this many times the handler's usual duration. Until then it is merely slow.
 const USUAL_TIMES: f64 = 2.0;
 
 /// What the members have reported, by client id.
 pub(super) type MemberReports = BTreeMap<String, ConsumerRunningInfo>;
-/// The queues from which each group receives single messages.
+/// For each group in receive mode, the queues from which it receives.
 pub(super) type ReceivedByGroup<'g> = BTreeMap<&'g str, Vec<ReceivedQueue>>;
 
-/// `reports` are those of the groups that pull. A paused group's members hold their messages on purpose.
+/// `reports` come from the groups that pull. Paused groups are skipped, because their members hold messages on purpose.
 pub(super) async fn examine(
     cx: &Context,
     groups: &[GroupProgress],
@@ -70,7 +71,7 @@ pub(super) fn queue_name(queue: &MessageQueue) -> String {
     format!("{}-{}-{}", queue.topic, queue.broker_name, queue.queue_id)
 }
 
-/// The queues of which a member holds unfinished messages: waiting ones (`cached_msg_count`), or those in an ordered
+/// The queues in which a member has unfinished messages: waiting ones (`cached_msg_count`), or those in an ordered
 /// consumer's handler (`transaction_msg_count`).
 fn queues_with_messages(
     info: &ConsumerRunningInfo,
@@ -89,7 +90,8 @@ fn is_ordered(report: &ConsumerRunningInfo) -> bool {
     property(report, ConsumerRunningInfo::CONSUME_ORDERLY) == "true"
 }
 
-/// Our client counts the messages in its handlers among the cached ones. Java's ordered consumer counts them apart.
+/// How many unfinished messages the member holds. Our client includes those in its handlers in `cached_msg_count`,
+/// while Java's ordered consumer counts them separately.
 fn held_count(queue: &ProcessQueueInfo) -> i64 {
     queue
         .cached_msg_count
@@ -110,17 +112,17 @@ fn has_idle_threads(report: &ConsumerRunningInfo) -> bool {
     threads.is_ok_and(|threads| needed.sum::<i64>() <= threads)
 }
 
-/// A queue whose first unfinished message has been the same at each look.
+/// The state of a still queue.
 struct StillQueue {
     state: ProcessQueueInfo,
-    /// The first look that showed that message to be in a handler.
+    /// The first look that showed the queue's first unfinished message to be in a handler.
     in_handler_since: Option<u32>,
 }
 
 /// What the looks at one member have shown.
 struct Watch {
     still: BTreeMap<MessageQueue, StillQueue>,
-    /// Whether any of its handlers has returned.
+    /// Whether any of the member's handlers has returned during the watch.
     is_active: bool,
     last_report: ConsumerRunningInfo,
 }
@@ -161,8 +163,8 @@ impl Watch {
             else {
                 return false;
             };
-            // Handlers get a queue's messages in their order. So if one has returned, the first message has had its
-            // turn.
+            // Handlers get a queue's messages in order. So if a handler has returned for this queue, its first message
+            // has reached a handler too.
             if has_idle_threads || now.transaction_msg_count > 0 || has_returned(&still.state, now)
             {
                 still.in_handler_since.get_or_insert(look);
@@ -182,10 +184,10 @@ impl Watch {
         LOOKS + since.filter(|look| *look <= EXTRA_LOOKS).max().unwrap_or(0)
     }
 
-    /// Whether the member has finished messages that lie behind a still one. `pulled_to` must be older than the last
-    /// look.
+    /// Whether the member has finished later messages of a still queue. That shows as more messages pulled than held.
+    /// `pulled_to` must have been read before the last look.
     fn has_overtaken(&self, pulled_to: &BTreeMap<MessageQueue, i64>) -> bool {
-        // A filter leaves the same gaps.
+        // With a filter, the member also holds fewer messages than it has pulled, so only unfiltered topics count.
         let gets_all = |topic: &str| {
             let mut subscriptions = self.last_report.subscription_set.iter();
             subscriptions
@@ -213,7 +215,7 @@ impl Watch {
     }
 }
 
-/// Where the group's next pulls begin, as far as the masters tell.
+/// The offset of the group's next pull in each queue, from the masters that answer.
 async fn pull_offsets(cx: &Context, group: &GroupProgress) -> BTreeMap<MessageQueue, i64> {
     let mut offsets = BTreeMap::new();
     for master in group.connections.keys() {
@@ -288,8 +290,8 @@ async fn watch_member(
     vec![without_progress.with_group(name)]
 }
 
-/// Watches a group that receives. The broker cannot see handlers, and a job may take long by design. So a message must
-/// also be late, and at some look the only one of its queue that is not acknowledged.
+/// Watches a group in receive mode. The broker cannot see handlers, and a job may take long by design. So a message is
+/// reported only if it has also waited for `--late`, and at some look was the only unacknowledged message of its queue.
 async fn watch_receivers(
     cx: &Context,
     group: &GroupProgress,
@@ -300,7 +302,7 @@ async fn watch_receivers(
     let is_late = |queue: &&ReceivedQueue| {
         queue.in_flight > 0 && (1..=late_since_ms).contains(&queue.oldest_timestamp)
     };
-    // Each has the smallest number in flight that was seen.
+    // In each entry, `in_flight` is the smallest number seen at any look.
     let mut still = Vec::from_iter(queues.iter().filter(is_late).cloned());
     for _ in 0..LOOKS {
         if still.is_empty() {

@@ -90,8 +90,8 @@ async fn group_report(
     Ok(report)
 }
 
-/// The topics to which an offline group's last members subscribed: `WITHOUT_DROPPED_FIELD` asks the broker to omit all
-/// others. `None` if the request fails.
+/// The topics to which an offline group's last members subscribed. `WITHOUT_DROPPED_FIELD` asks the broker to omit all
+/// other topics. `None` if the request fails.
 async fn subscribed_topics(cx: &Context, addr: &str, group: &str) -> Option<BTreeSet<String>> {
     let request = Command::request(request::GET_CONSUME_STATS)
         .with_ext("consumerGroup", group)

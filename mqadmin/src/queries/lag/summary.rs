@@ -54,8 +54,8 @@ impl Lag {
         if let Some(flow) = part.flow.filter(|_| !part.is_unsubscribed) {
             *self.in_rate.get_or_insert(0.0) += flow.in_rate;
         }
-        // Count this part's messages as waiting, unless the group has unsubscribed or its filter drops them all. The
-        // broker signals the latter with an age of exactly 0.
+        // Count this part's messages as waiting, unless the group has unsubscribed or its filter drops them all. If the
+        // filter drops them all, the broker reports an age of exactly 0.
         if part.messages > 0 && !part.is_unsubscribed && part.time_ms != Some(0) {
             self.waiting = self.waiting.saturating_add(part.messages);
             self.has_deployed_filter |= part.has_deployed_filter;

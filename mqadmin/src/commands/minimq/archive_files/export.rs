@@ -12,7 +12,7 @@ use minimq_protocol::MessageView;
 use crate::commands::shared::formats::record_json;
 use crate::failure::{Failure, cannot};
 
-/// The client has the same limit.
+/// The client library has the same limit.
 const MAX_DECOMPRESSED_BODY_BYTES: usize = 64 << 20;
 
 #[derive(Clone, Copy)]

@@ -48,7 +48,7 @@ pub(super) struct Archive<'a> {
 }
 
 impl<'a> Archive<'a> {
-    /// Fails if the archive has no segments.
+    /// Fails if the archive has no segments, the objects that hold messages.
     pub(super) async fn open(location: &str, topic: Option<&'a str>) -> Result<Self, Failure> {
         let storage =
             Storage::open_for(location, Purpose::Export).map_err(Failure::from_storage_error)?;
@@ -145,7 +145,7 @@ struct ScanVisitor<'a> {
 }
 
 impl ScanVisitor<'_> {
-    /// Prints the warning immediately, because a collected list of faults would grow with the archive.
+    /// Prints the warning immediately, because a large archive may have too many faults to collect.
     fn warn(&self, folder: &TopicFolder, text: &str) {
         let topic = self.archive.describe(folder);
         self.bar

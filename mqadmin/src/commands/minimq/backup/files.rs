@@ -27,7 +27,7 @@ const EXPECTED_ENTRIES: [&str; 6] = [
 
 pub(super) struct BackupStorage {
     storage: Storage,
-    /// `None` in S3.
+    /// `None` if the backup is in S3.
     folder: Option<PathBuf>,
 }
 

@@ -56,7 +56,7 @@ pub(super) fn remove_temporary_files(folder: &Path) {
     }
 }
 
-/// The name that a temporary file gets once it is complete. Other names are returned unchanged.
+/// Maps the name of a temporary file to its final name. Other names are returned unchanged.
 fn final_name(name: &str) -> &str {
     match name.split_once('.') {
         Some((stem, _)) if name.ends_with(TEMPORARY_SUFFIX) => stem,

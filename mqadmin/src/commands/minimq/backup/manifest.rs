@@ -11,7 +11,7 @@ use super::files::{BackupStorage, METADATA_LENGTH_RANGE};
 use crate::failure::Failure;
 
 pub(super) const FILE_NAME: &str = "manifest";
-/// The file that lists the parts that an unfinished run has stored. Its format is that of a manifest without runs.
+/// The file in which an unfinished run lists the parts stored so far. Its format is that of a manifest without runs.
 pub(super) const PROGRESS_FILE: &str = "progress";
 const FORMAT: &str = "mini-MQ backup 1";
 /// The commit log file sizes that a broker allows.
@@ -59,7 +59,7 @@ impl Part {
     }
 }
 
-/// The broker's commit log spanned `log_start..log_end` at `time`.
+/// A completed run. At `time`, the broker's commit log had the offsets `log_start..log_end`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Run {
     pub(super) log_start: i64,
@@ -69,7 +69,7 @@ pub(super) struct Run {
 }
 
 impl Run {
-    /// Runs with the same list of consume queues share its file.
+    /// Runs with the same queue list share its file.
     pub(super) fn queue_list_name(&self) -> String {
         format!("queues/{:020}-{}", self.log_start, self.queue_list_checksum)
     }
@@ -178,7 +178,7 @@ impl Manifest {
         }
     }
 
-    /// Whether the offsets and sizes are ones that `backup` can have written. All other methods rely on that.
+    /// Whether `backup` can have written these offsets and sizes. All other methods assume that they are valid.
     pub(super) fn is_valid(&self) -> bool {
         let size = self.file_size;
         // A part is not empty, fits into one read request, and does not cross the end of a commit log file.

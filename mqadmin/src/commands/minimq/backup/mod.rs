@@ -3,6 +3,7 @@
 //! - A *part* is a range of the commit log, stored as one file.
 //! - A *run* is one execution of `mqadmin backup`.
 //! - The *manifest* is the file that lists the parts and the completed runs.
+//! - A *queue list* says at which offset each queue begins, and which topics are deleted.
 
 mod encryption;
 mod files;
@@ -29,7 +30,8 @@ use crate::syntax::command::{CommandSpec, Run};
 /// Bounds the memory that a transfer uses.
 const MAX_CONCURRENT_PARTS: usize = 4;
 const PASSPHRASE_VARIABLE: &str = "MINIMQ_BACKUP_PASSPHRASE";
-/// Only this much of a passphrase file counts. Existing backups depend on the number.
+/// Only this many bytes of a passphrase file are used. Changing the number would make some existing backups
+/// undecryptable.
 const MAX_PASSPHRASE_BYTES: usize = 4096;
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[

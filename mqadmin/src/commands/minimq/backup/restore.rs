@@ -1,7 +1,7 @@
 //! `mqadmin restore`: builds a broker's store from a backup, optionally as of an earlier time (`--until`).
 //!
-//! A restore uses two runs, which may be the same: the log starts where it did at the run `base`, and ends at or before
-//! its end at the run `last`.
+//! A restore uses two runs, `base` and `last`, which may be the same. The restored log starts at `base.log_start`, and
+//! ends at or before `last.log_end`.
 
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -198,7 +198,7 @@ async fn describe_users(
     let remedy = match users::saved_time(storage, manifest, None).await {
         Ok(Some(_)) => "The backup has them: restore it with --users",
         Ok(None) => "The backup has none: if the broker had any, create them again",
-        // A restore does not otherwise need the permission to list files, so this is no error.
+        // Listing files needs a permission that the rest of a restore does not need, so a failure here is no error.
         Err(_) => "If the backup has them, restore it with --users",
     };
     format!("This restore leaves out users and their policies. {remedy}.")
@@ -242,8 +242,8 @@ async fn write_store(
         .map_err(store_failure)
 }
 
-/// The queue list of a store whose log ends at `end`. The queues come from the list of the log's start, and the
-/// deletions of topics also from the newest list.
+/// The queue list of a store whose log ends at `end`. The queues' start offsets come from `of_start`, the list saved
+/// with the log's start. Deletions of topics come from both lists.
 pub(super) fn join_queue_lists([of_start, newest]: &[String; 2], end: i64) -> String {
     catalogue_until(of_start, end, true) + &catalogue_until(newest, end, false)
 }

@@ -1,4 +1,4 @@
-//! `mqadmin backup`: copies what the backup still lacks of a broker's commit log.
+//! `mqadmin backup`: copies the ranges of a broker's commit log that the backup still lacks.
 //!
 //! A *gap* is a range of the broker's log that the manifest lacks. A run fills the gaps, and now and then lists the
 //! finished parts in a *progress file*, from which the next run can resume.
@@ -31,7 +31,7 @@ use crate::output::text;
 use crate::syntax::command::Outcome;
 
 /// The minimum number of parts between two saves of the progress file. Each save rewrites the whole file, so a long run
-/// saves less often: only when the unsaved parts are 1/256 of all parts in the file.
+/// saves less often: only once the new parts amount to 1/256 of all its parts.
 const PARTS_PER_PROGRESS_SAVE: usize = 16;
 
 /// The lengths of the part files in the backup's folder `log`, by file name.
@@ -118,7 +118,7 @@ impl Copier<'_> {
         Ok(manifest)
     }
 
-    /// Starts with what an interrupted run has stored.
+    /// The initial progress of this run: the parts that an interrupted run has stored.
     async fn resumed_progress(&self, manifest: &Manifest) -> Result<Progress, Failure> {
         let saved_progress = Manifest::read_progress(self.storage).await?;
         let mut progress = Progress {
@@ -134,7 +134,7 @@ impl Copier<'_> {
         Ok(progress)
     }
 
-    /// The parts in an interrupted run's progress file that are still stored and fill gaps of the manifest.
+    /// Selects from an interrupted run's progress file the parts that still exist and fill gaps of the manifest.
     async fn resumable_parts(
         &self,
         manifest: &Manifest,
@@ -301,8 +301,7 @@ impl Copier<'_> {
         }
     }
 
-    /// Adds this run to `manifest` and, if a restore would accept the result, stores it in place of
-    /// `previous_manifest`.
+    /// Adds this run to `manifest`. If the result can be restored, stores it in place of `previous_manifest`.
     async fn commit_manifest(
         &self,
         mut manifest: Manifest,
@@ -406,7 +405,7 @@ pub(super) async fn backup(cx: &Context, args: &BackupArgs) -> Outcome {
         .manifest_to_continue(previous_manifest.as_ref())
         .await?;
     let log_info = &copier.log_info;
-    // How many bytes of its log the broker has deleted since the last run, before any run could copy them.
+    // How many bytes of its log the broker has deleted before any run could copy them.
     let missed_bytes = manifest
         .runs
         .last()

@@ -121,8 +121,8 @@ async fn topics_section(cx: &Context, sets: &[SetState]) -> Result<Section, Fail
             settings.insert("queues".to_owned(), queues);
         }
         // An ordered topic has an order configuration, which lists its queue count at each set. The file can only say
-        // `order: true`, from which `apply` derives those counts using the write queues. So export the flag only if
-        // that derivation gives the current configuration.
+        // `order: true`, and `apply` then builds the configuration from the write queues. So export the flag only if
+        // that would reproduce the current configuration.
         if let Some(order) = order? {
             if order
                 == with_queues(

@@ -119,8 +119,8 @@ pub(super) async fn plan(
     }
 }
 
-/// Settings that the file omits keep their values. So this is the group's latest attachment of the same filter if any
-/// set has one, and otherwise `from_file`.
+/// Returns the attachment from which planning starts: the group's latest attachment of the same filter, or `from_file`
+/// if no set has one. Settings that the file omits thus keep their values.
 fn with_current_settings(
     sets: &[SetState],
     group: &str,
@@ -263,8 +263,8 @@ impl Planner<'_> {
         desired
     }
 
-    /// Reuses the highest number of the module with this hash that no set has given to a different module. Otherwise
-    /// returns the next unused number.
+    /// Chooses the version number for the module with this hash. Reuses the module's highest number, skipping any
+    /// number that some set uses for a different module. If none is left, returns the next unused number.
     fn version_number_for(&self, name: &str, hash: &str) -> i32 {
         let all = self
             .sets

@@ -3,7 +3,7 @@
 //! changes section by section. `apply` sends them, then plans again to verify that no difference is left.
 //!
 //! A plan's *losses* are its changes that could lose messages. `apply` makes them only with `--allow-loss`. A `path`
-//! such as `["groups", name, "sets"]` is a list of YAML keys, by which an error message finds its line.
+//! such as `["groups", name, "sets"]` is a list of YAML keys, from which the line number for an error message is found.
 
 mod export;
 mod filters;

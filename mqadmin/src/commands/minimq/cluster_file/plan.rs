@@ -1,4 +1,4 @@
-//! The changes that make a cluster match its file, with the file's errors and the losses.
+//! `Plan`: the changes that make a cluster match its file, the file's errors, and the losses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -25,7 +25,7 @@ pub(super) struct Plan {
     pub(super) changes: Vec<Change>,
     pub(super) errors: Vec<Diagnostic>,
     pub(super) losses: Vec<Diagnostic>,
-    /// The new configurations, by topic name, of ordered topics whose queue count changes. These topics are resized
+    /// The new configurations of the ordered topics whose queue count changes, by topic name. These topics are resized
     /// before any other change.
     pub(super) resizes: BTreeMap<String, PlannedConfigs>,
     pub(super) catalog: Option<CatalogView>,
@@ -41,8 +41,7 @@ pub(super) struct Change {
     pub(super) request: Request,
 }
 
-/// The request that applies a change. Of the attributes of a topic, group or account, it carries only those that
-/// change, as `+key`.
+/// The request that applies a change. It carries only the changed attributes of a topic, group or account, as `+key`.
 pub(super) enum Request {
     Topic(FullTopic),
     OrderConfig {

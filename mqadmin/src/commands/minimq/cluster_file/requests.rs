@@ -64,9 +64,9 @@ impl<'c> Step<'c> {
     }
 }
 
-/// Turns the changes of broker sets into lists of steps, each to be sent in order. The key is a master's address. All
-/// steps that go through the catalog share the list of its default proposer, although a topic's step may be sent to
-/// another master (`Step::addr`).
+/// Turns the changes of broker sets into lists of steps, each to be sent in order. The key is a master's address. With
+/// a catalog, all steps are in the default proposer's list, although a topic's step may go to another master
+/// (`Step::addr`).
 fn steps_by_master(plan: &Plan) -> BTreeMap<&str, Vec<Step<'_>>> {
     let mut by_master = BTreeMap::<&str, Vec<Step<'_>>>::new();
     let mut step_index_by_change = BTreeMap::new();
@@ -112,7 +112,7 @@ fn steps_by_master(plan: &Plan) -> BTreeMap<&str, Vec<Step<'_>>> {
 ///
 /// 1. The changes of broker sets. Each list of steps stops at its first failure, because later steps may depend on the
 ///    failed one.
-/// 2. With a catalog, a wait until the masters have applied it.
+/// 2. With a catalog, a wait until the masters have applied those changes.
 /// 3. The changes at the name servers.
 /// 4. A wait until the new topics have routes.
 pub(super) async fn send<'c>(cx: &Context, plan: &'c Plan) -> SendOutcome<'c> {
@@ -121,8 +121,8 @@ pub(super) async fn send<'c>(cx: &Context, plan: &'c Plan) -> SendOutcome<'c> {
         sent.send_in_order(cx, steps).await;
     }
     if let Some(catalog) = plan.catalog.as_ref().filter(|_| !sent.applied.is_empty()) {
-        // The empty list skips the check for entries that they failed to apply: `apply` finds those when it compares
-        // the cluster with the file again.
+        // With an empty list of kinds, entries that a master has failed to apply are not reported here. `apply` finds
+        // those when it compares the cluster with the file again.
         sent.failures.extend(
             wait_until_applied(
                 cx,
@@ -137,8 +137,8 @@ pub(super) async fn send<'c>(cx: &Context, plan: &'c Plan) -> SendOutcome<'c> {
         .changes
         .iter()
         .partition(|change| change.master.is_some());
-    // The changes at the name servers are order configurations. One must not name queues that a set lacks, so store it
-    // only if all changes of its topic have succeeded.
+    // The changes at the name servers are order configurations. They must not name queues that a set lacks, so store
+    // each only if all changes of its topic have succeeded.
     name_server_changes.retain(|order| {
         let is_of_topic = |change: &&&Change| change.subject == order.subject;
         set_changes.iter().filter(is_of_topic).count()

@@ -114,8 +114,8 @@ impl SourceFile {
             .iter()
             .take(MAX_LISTED)
             .map(|Diagnostic { path, text }| {
-                // Find the key's line from the error of a walk that stops there. For a key that the file omits, use its
-                // nearest parent.
+                // A walk that stops at the key fails with an error that has the key's line. For a key that the file
+                // omits, use its nearest parent.
                 let found = (1..=path.len())
                     .rev()
                     .find_map(|len| self.walk(&path[..len]).err());
@@ -191,7 +191,8 @@ fn has_too_many_open_brackets(text: &str) -> bool {
     })
 }
 
-/// The size of what a walk has visited so far. The parser repeats the content of an anchor at each alias.
+/// The size of what a walk has visited so far. It can exceed the file's size, because the parser expands each YAML
+/// alias.
 #[derive(Default)]
 struct ExpandedSize {
     values: Cell<usize>,

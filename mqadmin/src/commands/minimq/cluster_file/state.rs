@@ -64,7 +64,8 @@ impl ClusterState {
             && self.sets.iter().any(|other| write_queues(other) > Some(0))
     }
 
-    /// The queues at a set that a topic is leaving are only being drained, so an export must not describe them.
+    /// Removes each topic from the sets that it is leaving. Its queues there are only being drained, so an export must
+    /// not describe them.
     pub(super) fn forget_leaving_topics(&mut self) {
         for index in 0..self.sets.len() {
             let mut topics = self.sets[index].topics.clone();
@@ -135,8 +136,8 @@ impl SetState {
     }
 }
 
-/// Reads the cluster's state. With a `file`, reads only the kinds of resources that it needs, because the account may
-/// lack the rights for the others.
+/// Reads the cluster's state. With a `file`, reads only the kinds of resources that the file needs, because the account
+/// may lack the rights for the others.
 pub(super) async fn read(
     cx: &Context,
     cluster: Option<&str>,
@@ -154,7 +155,7 @@ pub(super) async fn read(
                 .get(&master.broker_name)
                 .is_some_and(|set| set.state.is_some() && !set.is_retired())
         });
-        // For `diff` and `apply`, exempt the catalog's sets from the check below: one that is down gets the changes
+        // For `diff` and `apply`, exempt the catalog's sets from the check below: a set that is down gets the changes
         // from the catalog later.
         if file.is_some() {
             cx.reach.forget(catalog.sets.keys());
@@ -221,8 +222,7 @@ async fn filters_by_set(
         Err(error) if is_unsupported_request(&error) => return Ok(BTreeMap::new()),
         answer => answer?,
     };
-    // The query covers all clusters. Fail only for one of our sets, and not if its broker just lacks support for
-    // filters.
+    // The query covers all clusters. Fail only if one of our sets has an error other than "filters are not supported".
     for (set, error) in all.missed {
         if !is_unsupported_request(&error) && masters.iter().any(|master| master.broker_name == set)
         {

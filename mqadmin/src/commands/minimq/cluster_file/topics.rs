@@ -59,7 +59,7 @@ pub(super) async fn plan(
             .is_some()
     {
         // The file names no sets, which normally means all of them. But the catalog already has the topic on only some
-        // sets, so leave it there. Adding sets could undo an operator's resize, or map message keys to other queues.
+        // sets, so keep it on those. Adding sets could undo an operator's resize, or map message keys to other queues.
         chosen.retain(|set| set.topics.contains_key(name));
         cx.reach.warn("topics stay at their sets: to give one another set, name its `sets`, or use `mqadmin topic \
                        resize`".to_owned());
@@ -87,7 +87,7 @@ pub(super) async fn plan(
         }
         is_resized |= before.map(|topic| topic.write_queue_nums) != Some(after.write_queue_nums);
         planned.insert(id_of(set), (*after.base).clone());
-        // The order configuration gets new counts only for active sets that the topic is not leaving.
+        // In the order configuration, change a set's count only if the set is active and the topic is not leaving it.
         if (after.write_queue_nums > 0 || !state.is_topic_leaving(set, name))
             && state.is_active(set)
         {

@@ -98,7 +98,7 @@ fn plan_user(
 }
 
 /// Plans the user's policies at `set`: the file's entries merged into the policies at `base`. `base` is `set` itself,
-/// unless only other sets have the user.
+/// or another set if `set` lacks the user.
 fn plan_policies(
     plan: &mut Plan,
     set: &SetState,
@@ -184,7 +184,7 @@ pub(super) fn plan_quotas(plan: &mut Plan, sets: &[SetState], file: &ClusterFile
             let Some(changes) = prefixed_changes(before, Some(quotas.clone())) else {
                 continue;
             };
-            // A `plain_acl.yml` may define an account that is no user.
+            // An account may be defined in `plain_acl.yml` instead of as a user.
             if !set.access.has_acl_file
                 && !set.access.users.contains_key(account)
                 && !file.users.contains_key(account)

@@ -1,5 +1,5 @@
-//! A *standby* is a restore that never finishes: a folder at a second site into which `follow` copies a set's log each
-//! second. `promote` fences the first site, the *source*, and finishes the restore.
+//! A *standby* is a folder at a second site that holds an unfinished restore. Every second, `follow` appends what is
+//! new in a set's log at the first site, the *source*. `promote` fences the source, and finishes the restore.
 
 mod round;
 mod state;
@@ -30,7 +30,7 @@ use crate::output::text;
 use crate::syntax::command::Outcome;
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
-/// How long each step of a promotion tries. It outlasts a failover at the source.
+/// How long each step of a promotion is retried. This is longer than a failover at the source takes.
 const PATIENCE: Duration = Duration::from_secs(15);
 /// While rounds keep failing, the cause is printed this often.
 const REPEAT_FAILURE_AFTER: Duration = Duration::from_secs(60);
@@ -95,7 +95,8 @@ pub(crate) async fn follow(cx: &Context, args: &FollowArgs) -> Outcome {
         let next_round = Instant::now() + ROUND_INTERVAL;
         let round = async {
             let range = follower.round(&cx).await?;
-            // The master must know the copy's time before it begins to watch it, and learns it in the second round.
+            // Once `has_standby` is set, the master watches how old the copy is. It learns the copy's time only from
+            // the second round's request, so set the flag no earlier.
             if std::mem::replace(&mut has_reported, true) && !range.has_standby {
                 set_has_standby(&cx, &range.cluster, &range.set, true).await?;
             }
@@ -275,7 +276,7 @@ pub(crate) async fn promote(cx: &Context, args: &PromoteArgs) -> Outcome {
     let (end, catalog) = (state.end, &before.catalog);
     let about_source = match &taken_over {
         Ok(()) => "The first site is fenced, and the copy has all its messages.".to_owned(),
-        // A site that refuses the account is not lost.
+        // A site that refuses the account is still running, so `--force` does not apply.
         Err(failure) if failure.is_denied() => return Err(Failure::Refused(failure.describe())),
         Err(failure) if args.force => format!(
             "The first site may be open ({}). Close it when it returns: `mqadmin cluster fence --wait --catalog \

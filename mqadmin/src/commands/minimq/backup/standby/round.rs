@@ -27,7 +27,8 @@ use crate::output::text;
 
 /// A long round saves and prints its progress this often.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
-/// How much of the copy's end is compared with the source. Logs that have diverged never match again.
+/// How many bytes at the copy's end are compared with the source. That is enough, because logs that have diverged never
+/// match again.
 const COMPARED_BYTES: i64 = 4096;
 
 pub(super) enum RoundFailure {
@@ -55,15 +56,15 @@ pub(super) struct Follower<'f> {
     _lock: Lock,
     /// The set or broker that the user has named.
     broker: Option<&'f str>,
-    /// `None` at first, and after a failure, which leaves unknown what is on disk.
+    /// `None` at first, and after a failure, when the state on disk is unknown.
     open: Option<OpenCopy>,
 }
 
 struct OpenCopy {
-    /// As it is saved.
+    /// The state as last saved to disk.
     state: State,
     log: Restoring,
-    /// The source's answer in the last round. `None` makes the next one fetch the queue list and the users.
+    /// The source's answer in the last round. With `None`, the next round fetches the queue list and the users.
     last_range: Option<LogRange>,
 }
 
@@ -77,7 +78,7 @@ impl<'f> Follower<'f> {
         })
     }
 
-    /// Returns the range that the copy has reached.
+    /// Returns the source's log range, which the copy now covers.
     pub(super) async fn round(&mut self, cx: &Context) -> Result<LogRange, RoundFailure> {
         let open = match self.open.take() {
             Some(open) => Some(open),
@@ -93,7 +94,8 @@ impl<'f> Follower<'f> {
                 range.set
             ))));
         }
-        // A first copy that retention has overtaken is of no use, and begins again.
+        // Start over if the copy has never been complete, and the source has already deleted the bytes that it needs
+        // next.
         let open =
             open.filter(|open| open.state.complete.is_some() || open.state.end >= range.first);
         let mut open = match open {
@@ -121,7 +123,8 @@ impl<'f> Follower<'f> {
             users.write_to_store(&self.folder.root)?;
         }
         self.copy(&source, &mut open, range.end).await?;
-        // Only now does the copy have the snapshot and the moved timers that have let the source delete its old files.
+        // Before it deletes old files, the source appends a snapshot and moves their pending timers to the end of its
+        // log. Only now does the copy have those records, so only now may it drop the same files.
         if range.first > open.state.first {
             (open.state.first, open.state.start_list) = (range.first, open.state.newest_list);
         }
@@ -226,7 +229,8 @@ impl<'f> Follower<'f> {
                 .fail_if_repairable(&checker.damaged_ranges()[known_damage..])
                 .await?;
             open.log.write(offset, &bytes).map_err(store_failure)?;
-            // A file ends with padding, by which `find_mismatch` could not tell two logs apart.
+            // Do not save at the end of a file. That is padding, in which `find_mismatch` could not tell two logs
+            // apart.
             let checked = checker.checked_end();
             if last_progress.elapsed() >= PROGRESS_INTERVAL && checked % file_size != 0 {
                 self.save(open, checked)?;

@@ -1,8 +1,8 @@
-//! The folder of a standby: an unfinished restore, and in its subfolder `standby` what is needed to continue or finish
-//! it. `docs/internals/backup-format.md` describes the files.
+//! The folder of a standby. It holds an unfinished restore, and a subfolder `standby` with the files needed to continue
+//! or finish it. `docs/internals/backup-format.md` describes the files.
 //!
-//! All that the file `state` names is synced before that file is replaced, and deleted only afterwards. So the folder
-//! can be promoted after a crash at any moment.
+//! New data is synced before the file `state` refers to it, and old data is deleted only after `state` has stopped
+//! referring to it. So the folder can be promoted after a crash at any moment.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -29,17 +29,18 @@ pub(super) struct State {
     pub(super) set: String,
     pub(super) file_size: i64,
     pub(super) first: i64,
-    /// The end of a record.
+    /// The end offset of the copied log, always at a record boundary.
     pub(super) end: i64,
-    /// The checksum of the queue list that belongs to `first`.
+    /// The checksum of the queue list that was current when the log began at `first`.
     pub(super) start_list: u32,
     /// The checksum of the newest queue list, which has the deletions of topics.
     pub(super) newest_list: u32,
-    /// `None` until the copy has once reached the end of the source's log. Before that it may lack the settings.
+    /// `None` until the copy has once reached the end of the source's log. Until then it may lack the broker's
+    /// settings.
     pub(super) complete: Option<Complete>,
 }
 
-/// The last moment of which the copy has everything.
+/// The latest moment up to which the copy has all of the source's data.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Complete {
@@ -195,7 +196,7 @@ impl StandbyFolder {
         let queue_list = self.queue_list(state)?;
         let log = self.resume(state)?;
         log.finish(state.end, &queue_list).map_err(store_failure)?;
-        // A broker ignores what is left of it.
+        // Errors do not matter: a broker ignores this folder.
         let _ = std::fs::remove_dir_all(self.root.join(FOLDER));
         Ok(())
     }
