@@ -51,7 +51,7 @@ pub enum AtomicFileError {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Origin {
     Main,
-    /// The backup. The text says what is wrong with the file itself, for a warning in the log.
+    /// The backup. The text says what is wrong with the main file, for a warning in the log.
     Backup(String),
 }
 
@@ -88,8 +88,8 @@ pub fn write_private_with_backup(path: &Path, content: &[u8]) -> Result<(), Atom
 }
 
 /// Reads `path` with `parse`. If the file is missing or empty, or `parse` refuses it, reads `NAME.bak` instead. A
-/// refused file is moved to `NAME.broken`, so that the next write does not make it the backup. `None`: both are
-/// missing or empty.
+/// refused file is moved to `NAME.broken`, so that the next write does not turn it into the backup. Returns `None` if
+/// both files are missing or empty.
 ///
 /// # Errors
 /// [`AtomicFileError::Damaged`] if neither file can be parsed; [`AtomicFileError::Io`] for any error except "not
@@ -116,7 +116,7 @@ pub fn check<V, E: fmt::Display>(
     read_main_or_backup(path, parse).map(drop)
 }
 
-/// Returns the content, and whether `path` must be moved away because only its backup can be parsed.
+/// Returns the content, and whether `path` is damaged and must be moved away.
 fn read_main_or_backup<V, E: fmt::Display>(
     path: &Path,
     mut parse: impl FnMut(&[u8]) -> Result<V, E>,
@@ -293,8 +293,8 @@ fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     PathBuf::from(name)
 }
 
-/// A lock for writing `path`: two threads that write one file would use the same temporary name. Different files may
-/// share a lock.
+/// A lock for writing `path`. Without it, two threads that write the same file would use the same temporary name.
+/// Different files may share a lock.
 fn lock_of(path: &Path) -> &'static Mutex<()> {
     static LOCKS: [Mutex<()>; 16] = [const { Mutex::new(()) }; 16];
     let mut hasher = DefaultHasher::new();

@@ -23,7 +23,7 @@ pub struct ManualTime {
     stepped_ms: Arc<Mutex<i64>>,
 }
 
-/// The wall clock and a monotonic clock at one moment. A step of the wall clock changes their difference.
+/// The wall clock and a monotonic clock at one moment. The difference between them changes when the wall clock jumps.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ClockReading {

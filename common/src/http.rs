@@ -13,7 +13,7 @@ use tokio::net::TcpStream;
 pub use crate::compat::Entrance;
 use crate::unidentified::{EvictionToken, UnidentifiedConnections};
 
-/// Limits of a request's head in bytes, and of the number of its headers.
+/// The maximum size of a request's head in bytes, and the maximum number of its headers.
 const MAX_HEAD: usize = 64 * 1024;
 const MAX_HEADERS: usize = 100;
 /// How much of a refused request is still read. Browsers show the answer only after they have sent everything.
@@ -117,8 +117,8 @@ pub struct Reply {
 }
 
 impl Reply {
-    /// A file that browsers save, with the status and the headers of `head`. Of the name only letters, digits, `-` and
-    /// `.` are kept, so it cannot end the header or name a folder.
+    /// A file that browsers save, with the status and the headers of `head`. In `name`, every character except letters,
+    /// digits, `-` and `.` becomes `_`, so the name cannot end the header or name a folder.
     #[must_use]
     pub fn file(head: Response, name: &str, body: Vec<u8>) -> Self {
         let is_plain = |c: char| c.is_ascii_alphanumeric() || "-.".contains(c);
@@ -168,8 +168,7 @@ impl HttpAcceptor {
         })
     }
 
-    /// As [`HttpAcceptor::new`], with the TLS settings read through `value`, which looks up a `tls.*` configuration
-    /// key.
+    /// As [`HttpAcceptor::new`], but reads the TLS settings from the configuration. `value` looks up a `tls.*` key.
     ///
     /// # Errors
     /// The certificate cannot be used.

@@ -146,8 +146,8 @@ impl Logging {
 }
 
 /// Builds the filter from `level` and two per-module defaults, which apply unless `level` names those modules. The
-/// audit log stays at `info`. openraft is off, because it logs every request to an unreachable name server, and the
-/// name server logs what matters itself.
+/// audit log stays at `info`. openraft is off, because it logs every request to an unreachable name server. The name
+/// server itself logs the important Raft events.
 fn build_filter(level: &LogFilter) -> Result<EnvFilter, ParseError> {
     EnvFilter::try_new(format!("openraft=off,audit=info,{}", level.0))
 }

@@ -15,7 +15,7 @@ use crate::properties_file::PropertiesFile;
 use crate::shutdown::Stages;
 use crate::{limits, logging, ready};
 
-/// The extra time to close connections and stop threads, after in-flight requests have had their drain time.
+/// The extra time to close connections and stop threads, after the time allowed for in-flight requests has passed.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
 
 /// Options of every server program.
@@ -59,7 +59,7 @@ impl Options {
         self.sources_with("listenPort")
     }
 
-    /// As [`Options::sources`], for a program that has another key for its port.
+    /// As [`Options::sources`], for a program whose port key is not `listenPort`.
     ///
     /// # Errors
     /// An option has a wrong value.
@@ -200,7 +200,7 @@ fn set_listen(sources: &mut Sources, listen: &str, port_key: &str) -> Result<(),
     Ok(())
 }
 
-/// Parses the arguments and calls `start` with them. Prints an error with the program's name before it.
+/// Parses the arguments and calls `start` with them. If `start` fails, prints the program's name and the error.
 pub fn run<P: Parser>(
     arguments: impl IntoIterator<Item = OsString>,
     start: impl FnOnce(P) -> Result<(), String>,
@@ -256,8 +256,8 @@ pub fn block_on(
     result
 }
 
-/// Awaits `stop`, a server's shutdown, for at most `drain` plus a grace period. `stop` must give in-flight requests
-/// `drain` to finish, and return how many connections it then closed by force.
+/// Awaits `stop`, a server's shutdown, for at most `drain` plus a grace period. `stop` must allow in-flight requests
+/// the time `drain` to finish, and return the number of connections that it then closed by force.
 pub async fn close_connections(drain: Duration, stop: impl Future<Output = usize> + Send) {
     let stop = async {
         let cut_off = stop.await;

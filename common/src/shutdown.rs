@@ -44,7 +44,7 @@ impl Shutdown {
         self.0.reason.get().map_or("", String::as_str)
     }
 
-    /// A token that the request cancels, for `select!` and child tasks.
+    /// A token that is cancelled when the shutdown is requested, for `select!` and child tasks.
     #[must_use]
     pub fn token(&self) -> CancellationToken {
         self.0.token.clone()

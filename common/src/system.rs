@@ -2,8 +2,8 @@
 //! build uses the fallbacks if the environment variable `PORTABLE_CALLS` is set, so that tests cover them.
 //!
 //! fsync needs no wrapper: on macOS, `File::sync_data` and `File::sync_all` flush the drive's cache (`F_FULLFSYNC`).
-//! `msync` does not, but the message store never relies on it there: [`writes_in_place`] is false on macOS, so the
-//! store writes and syncs through file handles instead of mappings.
+//! `msync` does not flush that cache, but the message store does not need it to: [`writes_in_place`] is false on macOS,
+//! so the store writes and syncs through file handles instead of mappings.
 #![cfg_attr(not(target_os = "linux"), allow(unused_variables))]
 
 use std::fs::File;
@@ -26,7 +26,7 @@ pub fn is_portable() -> bool {
     !cfg!(target_os = "linux") || cfg!(debug_assertions) && *IS_FORCED
 }
 
-/// On Linux, returns the value of the block from the enclosing function. The code after the macro is the portable
+/// On Linux, makes the enclosing function return the value of the block. The code after the macro is the portable
 /// fallback.
 macro_rules! on_linux {
     ($way:block) => {
@@ -92,8 +92,8 @@ pub fn read_without_waiting(file: &File, buffer: &mut [u8], offset: u64) -> io::
             Err(Errno::AGAIN | Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) => {
                 Err(ErrorKind::WouldBlock.into())
             }
-            // Linux 5.9 and 5.10 may return 0 before the end of the file. A read that may wait finds out whether it is
-            // the end.
+            // Linux 5.9 and 5.10 may return 0 before the end of the file. So make the caller repeat the read in
+            // blocking mode, which shows whether the file really ends here.
             Ok(0) if !buffer.is_empty() => Err(ErrorKind::WouldBlock.into()),
             result => Ok(result?),
         }
@@ -101,8 +101,8 @@ pub fn read_without_waiting(file: &File, buffer: &mut [u8], offset: u64) -> io::
     Err(ErrorKind::WouldBlock.into())
 }
 
-/// Reads from the disk, bypassing the page cache. Returns fewer bytes only at the end of the file, and `None` if the
-/// system or file system does not support that. macOS does not: its `F_NOCACHE` still serves cached pages.
+/// Reads from the disk, bypassing the page cache. Returns fewer bytes only at the end of the file. Returns `None` if
+/// the system or file system cannot bypass the cache. macOS cannot: its `F_NOCACHE` still serves cached pages.
 pub(crate) fn read_uncached(
     file: &File,
     buffer: &mut [u8],
@@ -182,9 +182,9 @@ fn fsync_recursively(path: &Path) -> io::Result<()> {
     })
 }
 
-/// Whether a write to allocated blocks of the file never needs new ones. That holds for ext2 to ext4, XFS and tmpfs.
-/// btrfs, ZFS, bcachefs and APFS use new blocks for each write. For FUSE, overlayfs and network file systems it is
-/// unknown.
+/// Whether the file system overwrites allocated blocks in place, so that such a write needs no free space. That holds
+/// for ext2 to ext4, XFS and tmpfs. btrfs, ZFS, bcachefs and APFS use new blocks for each write. For FUSE, overlayfs
+/// and network file systems it is unknown.
 pub fn writes_in_place(file: &File) -> io::Result<bool> {
     on_linux!({
         // The `statfs` magic numbers of ext2 to ext4, XFS and tmpfs.
@@ -236,7 +236,7 @@ pub fn socket_without_file(name: &str) -> io::Result<SocketAddr> {
     Err(ErrorKind::Unsupported.into())
 }
 
-/// The memory of the machine, bytes.
+/// The memory of the machine, in bytes.
 pub fn total_memory() -> u64 {
     on_linux!({ rustix::system::sysinfo().totalram as u64 });
     static SYSCTL_MEMORY: LazyLock<Option<u64>> = LazyLock::new(|| {

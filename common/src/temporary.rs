@@ -37,8 +37,8 @@ impl TemporaryFolder {
 
 impl Drop for TemporaryFolder {
     fn drop(&mut self) {
-        // A server that was dropped without being stopped may still create files, so removal can fail or the folder
-        // can come back. This ends when the server's tasks have ended.
+        // A server that was dropped without being stopped may still create files, so removal can fail or the folder can
+        // come back. Retry until the server's tasks have ended.
         for _ in 0..MAX_REMOVE_ATTEMPTS {
             let _ = std::fs::remove_dir_all(self.path());
             std::thread::sleep(REMOVE_BACKOFF);

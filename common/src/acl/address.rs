@@ -4,7 +4,7 @@
 //! An entry is an address, a comma-separated list, `10.0.0.{1,2}`, or a pattern in which a *part* (an IPv4 octet or an
 //! IPv6 group) is `*` or a range such as `1-20`. Two things deliberately differ from 4.9.8:
 //!
-//! - `::` always stands for all missing zero groups. In a pattern of 4.9.8 it stands for one group, so there
+//! - `::` always stands for all missing zero groups. RocketMQ 4.9.8 reads it as one group in a pattern, so its
 //!   `2001:db8::1-5` does not match `2001:db8::3`.
 //! - The parts after the first `*` or range are checked too. In 4.9.8, `10.0.*.5` admits all of `10.0.*.*`.
 
@@ -19,7 +19,7 @@ use std::net::{IpAddr, Ipv4Addr};
 )]
 pub struct AddressError(pub String);
 
-/// The addresses that a list of entries matches.
+/// A parsed white list.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AddressList {
     matches_all: bool,

@@ -17,8 +17,8 @@ use super::check::{RequestOrigin, ViaGateway};
 use crate::config::{Section, find_key, looks_secret};
 use crate::properties_file::PropertiesFile;
 
-/// The window for rate-limiting refusal lines, since anybody can cause refusals. Refusals over the limits are only
-/// counted.
+/// Lines about refusals are rate-limited in windows of this length, since anybody can cause a refusal. Refusals over
+/// the two limits below are only counted.
 const RATE_LIMIT_WINDOW: Duration = Duration::from_secs(10);
 const MAX_IDENTICAL_LINES: u64 = 10;
 const MAX_LINES_PER_WINDOW: usize = 1_000;
@@ -47,7 +47,7 @@ impl Refusal {
     }
 }
 
-/// Dropping the window logs how many lines were suppressed.
+/// The refusals of one `RATE_LIMIT_WINDOW`. Dropping it logs how many lines were suppressed.
 struct RefusalWindow {
     started_at: Instant,
     counts: BTreeMap<Refusal, u64>,
@@ -118,7 +118,7 @@ impl RefusalLog {
     }
 }
 
-/// An administrative request that is being handled. Its line is written when this is dropped.
+/// An administrative request that is being handled. Its audit line is written when this is dropped.
 #[derive(Debug)]
 pub struct AuditedChange {
     user: String,
@@ -153,7 +153,7 @@ impl AuditedChange {
         ));
     }
 
-    /// Writes the line with the result of this answer.
+    /// Writes the audit line, with the result that `answer` reports.
     pub fn answered(mut self, answer: &Command) {
         self.result = match answer.code {
             response::SUCCESS => "ok".to_owned(),

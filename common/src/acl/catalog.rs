@@ -3,8 +3,9 @@
 //! To change users, a master reads them with `CatalogUsers::of`, modifies a copy, and turns the difference into catalog
 //! edits with `add_edits`.
 //!
-//! The users' `origin` is the catalog's version and a digest of the users. If the digest no longer matches, an operator
-//! has edited `users.json`, and `take_edited_passwords` carries the edited passwords over.
+//! `Users::origin` records the catalog's version and a digest of the users as they were read. If the digest no longer
+//! matches, an operator has edited `users.json`, and `take_edited_passwords` copies the edited passwords to the
+//! catalog's users.
 
 use std::collections::BTreeMap;
 
@@ -60,8 +61,8 @@ impl CatalogUsers {
     }
 
     /// The Super users that a name server accepts, merged from the catalogs of all clusters. A user whose password
-    /// differs between catalogs is left out. So is `except`, the account with which the name servers sign their
-    /// requests to each other, which a catalog must not override.
+    /// differs between catalogs is left out. The user named `except` is left out too: the name servers sign their
+    /// requests to each other with that account, so a catalog must not override it.
     pub fn administrators(catalogs: &[Content], except: Option<&str>) -> Users {
         let mut all = Users::default();
         let mut ambiguous = Vec::new();
@@ -170,16 +171,16 @@ impl Users {
         self.by_name == other.by_name
     }
 
-    /// Whether `self` has an operator-created user (not one created at startup) that `other` lacks.
+    /// Whether `self` has a user that `other` lacks. Users that were created at startup do not count.
     pub fn has_created_users_beyond(&self, other: &Self) -> bool {
         self.by_name
             .keys()
             .any(|name| !self.migrated.contains(name) && !other.contains(name))
     }
 
-    /// Copies into `self` the passwords that an operator has edited in the broker's local `users.json`, whose users are
-    /// `file`. Skips users that the catalog has changed since the file was written, because the file may hold their old
-    /// password.
+    /// `file` holds the users of the broker's local `users.json`. If an operator has edited that file, copies its
+    /// passwords into `self`. Skips users that the catalog has changed since the file was written, because the file may
+    /// hold their old password.
     pub fn take_edited_passwords(&mut self, file: &Self, catalog: &Content) {
         let Some(file_revision) = file
             .revision_in(&catalog.version.id)
@@ -204,7 +205,7 @@ impl Users {
         }
     }
 
-    /// Adds the catalog edits that turn `before`, the current users of `catalog`, into `self`.
+    /// Adds the catalog edits that turn `before` into `self`. `before` holds the current users of `catalog`.
     pub fn add_edits(
         &self,
         before: &Self,

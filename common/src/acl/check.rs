@@ -5,7 +5,8 @@
 //! - `identify` verifies the signature once, and returns a `Caller`. `require` and `allows` then check that caller's
 //!   rights as often as needed. The broker does this for most requests.
 //! - `authorize` does both in one step, without allocating. It is the broker's fast path for sends.
-//! - `check` also does both, but takes `Need`s and words its errors as for a plain account. The name server uses it.
+//! - `check` also does both, but takes `Need`s and always uses the error texts of plain accounts. The name server uses
+//!   it.
 //!
 //! A request arrives directly, from a proxy on behalf of an SDK client (the `_sdk` methods), or through a gateway (the
 //! `_via` methods).
@@ -383,7 +384,7 @@ impl AccessControl {
             })
     }
 
-    /// Refuses a caller for a reason that the server has found itself, with an audit line.
+    /// Refuses a caller for a reason that the server has found outside these checks, and writes an audit line.
     #[must_use]
     pub fn refuse(&self, caller: &Caller, reason: impl fmt::Display) -> Denied {
         let reason = reason.to_string();
@@ -460,8 +461,8 @@ impl AccessControl {
         if is_direct && rules.white_list.matches(origin.peer) {
             return Ok(Pass::GlobalWhiteList);
         }
-        // A missing or disabled account fails only where `account?` is used below, because the configuration may exempt
-        // the request from those checks.
+        // The configuration may exempt the request from authentication or authorization. So a missing or disabled
+        // account is not refused at once, but only at `account?` below.
         let account = match rules.accounts.get(name) {
             Some(account) if is_direct && account.white_list.matches(origin.peer) => {
                 return Ok(Pass::AccountWhiteList);
@@ -549,8 +550,8 @@ impl AccessControl {
         };
         let rule = rule_for(actions);
         // A right may list several actions, of which any one suffices. But the lookup above refuses if it meets a Deny
-        // for any of them. A user who is denied only Pub could then not query the route that consuming needs. So for a
-        // user's route query or offset commit, try Pub and Sub separately.
+        // for any of them. A consumer who is denied only Pub could then not query the topic's route. So for a user's
+        // route query or offset commit, try Pub and Sub separately.
         let is_route_or_commit =
             actions == AccessLevel::Use.actions() || actions == AccessLevel::Commit.actions();
         if rule.allows() || account.plain.is_some() || !is_route_or_commit {

@@ -17,13 +17,13 @@ pub(super) enum ResourceKind {
     Topic,
     Group,
     Cluster,
-    /// Accepted in entries, but no request needs a right on a namespace, as in RocketMQ.
+    /// Entries may name a namespace, but no request needs a right on one. RocketMQ behaves the same.
     Namespace,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ResourcePattern {
-    /// `None` covers every type.
+    /// `None` covers every kind of resource.
     pub(super) kind: Option<ResourceKind>,
     pub(super) name: Box<str>,
     pub(super) is_prefix: bool,
@@ -153,7 +153,7 @@ impl fmt::Display for ResourcePattern {
 }
 
 impl Entry {
-    /// An entry for every address.
+    /// An entry that applies to every client address.
     pub(super) fn new(decision: Decision, actions: Actions, pattern: ResourcePattern) -> Self {
         Self {
             pattern,

@@ -81,7 +81,7 @@ impl AccessControl {
             }
             Some(ResourceKind::Topic) => Target::Topic(&pattern.name),
             Some(ResourceKind::Group) => Target::Group(&pattern.name),
-            // The server's cluster name is a setting of ACL 2.0. Without ACL 2.0, any name is accepted.
+            // The server's cluster name is a setting of ACL 2.0. If ACL 2.0 is off, any name is accepted.
             Some(ResourceKind::Cluster) if !self.has_users || *pattern.name == **cluster => {
                 Target::Cluster
             }

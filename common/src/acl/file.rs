@@ -30,7 +30,7 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// When and how often requests have changed an ACL file.
+/// The time of the last admin request that changed an ACL file, and the number of such changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 pub struct DataVersion {
     /// Milliseconds since 1970 of the last change.
@@ -56,8 +56,8 @@ pub(super) struct RawAccount {
 }
 
 impl RawAccount {
-    /// Whether the account is an administrator. Accepts the words that RocketMQ accepts, which reads YAML 1.1, where
-    /// `yes` and `on` mean true. Returns `None` for any other word.
+    /// Whether the account is an administrator. RocketMQ reads YAML 1.1, in which `yes` and `on` mean true, so the same
+    /// words are accepted here. Returns `None` for any other word.
     pub(super) fn is_admin(&self) -> Option<bool> {
         let word = self.admin.as_deref().unwrap_or_default();
         match word.to_ascii_lowercase().as_str() {
@@ -117,11 +117,11 @@ impl RawAclFile {
 #[derive(Debug, Clone, Default)]
 pub struct AccountUpdate {
     pub access_key: String,
-    /// Its secret; needed for a new account.
+    /// Required for a new account.
     pub secret_key: Option<Secret>,
-    /// Its white list. An empty text removes it.
+    /// The account's white list. An empty text removes the list.
     pub white_remote_address: Option<String>,
-    /// Whether it is an admin; always set.
+    /// Unlike the other fields, this one always replaces the old value.
     pub admin: bool,
     /// Permission on topics that are not listed.
     pub default_topic_perm: Option<String>,

@@ -104,8 +104,8 @@ impl FileStamp {
         })
     }
 
-    /// The stamp of a file into which this server has just written `content`. `None` if somebody else has changed the
-    /// file while the write was being synced, so that the next poll reads that change.
+    /// The stamp of a file into which this server has just written `content`. Returns `None` if somebody else has
+    /// changed the file while the write was being synced. The next poll then reads that change.
     pub(super) fn of_written(path: &Path, content: &[u8]) -> Option<Self> {
         let stamp = Self::of(path).ok()?;
         (fs::read(path).ok()? == content).then_some(stamp)
@@ -199,7 +199,7 @@ impl AccountFiles {
             .iter()
             .map(path_and_content)
             .ne(self.loaded.iter().map(path_and_content));
-        // Take the new state even if the content is the same, because the stamps have changed.
+        // Keep `updated_files` even if no content has changed, because they have the current stamps.
         self.loaded = updated_files;
         if !changed {
             return (
@@ -280,8 +280,8 @@ impl AccountFiles {
         self.edit_file(index, |document| document.put_account(update))
     }
 
-    /// Removes the account from every file. The first file's entry shadows the others, so it is removed last: otherwise
-    /// a shadowed entry would become active in between.
+    /// Removes the account from every file. The entry in the first file hides those in later files, so it is removed
+    /// last. Otherwise a hidden entry would be active for a moment.
     pub(super) fn delete_account(&mut self, access_key: &str) -> Result<Rules, AclFileError> {
         let mut indexes: Vec<usize> = self.files_with_account(access_key).collect();
         let first = (!indexes.is_empty()).then(|| indexes.remove(0));
@@ -358,7 +358,7 @@ impl AccountFiles {
         Ok(rules)
     }
 
-    /// The default file, then those of the folder, sorted by name.
+    /// The default file, then the files in the folder, sorted by name.
     fn paths(&self) -> Result<Vec<PathBuf>, AclFileError> {
         let mut paths = Vec::new();
         if let Some(folder) = &self.folder
@@ -394,7 +394,7 @@ impl AccountFiles {
         })
     }
 
-    /// Reads a changed file, and refuses it if it is not complete.
+    /// Reads a changed file, and refuses it if it is invalid or still being written.
     fn read_and_validate(
         &self,
         path: &Path,
@@ -424,7 +424,7 @@ impl AccountFiles {
         Rules::compile(files, |warning| tracing::warn!("access control: {warning}"))
     }
 
-    /// Logs an error once for each state of the file.
+    /// Logs the error, unless one has already been logged for this stamp of the file.
     fn record_error(&mut self, path: &Path, stamp: Option<FileStamp>, error: String) {
         if self.logged_errors.get(path) != Some(&stamp) {
             tracing::error!("access control: the rules of before stay in force: {error}");

@@ -37,8 +37,8 @@ impl ConfiguredUsers {
     }
 }
 
-/// Adds the `configured` users, and the accounts in the ACL files of `migrate`, to the users file at `path`. If
-/// `persist` is false, only validates them.
+/// Adds the `configured` users to the users file at `path`. With `migrate`, also adds the plain accounts from the ACL
+/// files that it names. If `persist` is false, only validates, and writes nothing.
 ///
 /// # Errors
 /// A file cannot be read or written, or an account cannot be a user.
@@ -53,9 +53,8 @@ pub fn create_initial_users(
     let mut users = Users::clone(&before);
     let inner_name = configured.inner.as_ref().map(|inner| &inner.username);
     if let Some(initial) = &configured.initial {
-        // If an enabled administrator exists besides the broker's own user, do not create the first administrator. It
-        // may have been deleted on purpose under an earlier release, which did not record the names that it had
-        // created.
+        // If an enabled administrator exists besides the broker's own user, do not create the first administrator. An
+        // operator may have deleted that user under an earlier release, which did not record the names in `migrated`.
         let has_other_admin = users
             .by_name
             .iter()

@@ -24,7 +24,7 @@ pub enum AccessLevel {
     Describe,
     /// To see an entry in the list of topics or groups.
     List,
-    /// To see what belongs to other accounts.
+    /// To see other accounts' clients, quotas and rights.
     Inspect,
     /// To create or change a topic or group.
     Create,
@@ -119,8 +119,8 @@ impl AccessLevel {
     }
 }
 
-/// Whether `topic` is a system topic in which the broker keeps messages of all accounts. The self-test topic is exempt:
-/// it is empty, and filter servers pull from it.
+/// Whether `topic` is a system topic in which the broker keeps messages of all accounts. The self-test topic does not
+/// count: it is empty, and filter servers pull from it.
 #[must_use]
 #[inline]
 pub(super) fn is_internal_topic(topic: &str) -> bool {

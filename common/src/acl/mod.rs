@@ -4,11 +4,11 @@
 //! - A *plain* account is one of `plain_acl.yml` (`PlainPermissionManager` of RocketMQ 4.9.8). It has the *permissions*
 //!   PUB and SUB on topics and groups, or is an admin. A client whose address is in a *white list* needs no signature.
 //! - A *user* of ACL 2.0 (RocketMQ 5.x) is kept in `users.json`, and is an administrator if it is a *Super* user. It
-//!   has two *policies*, Custom and Default, whose *entries* allow or deny *actions* on a resource. A *subject* names a
-//!   user as `User:NAME`.
+//!   has two *policies*, Custom and Default. A policy is a list of *entries*, each of which allows or denies *actions*
+//!   on a resource. A *subject* names a user as `User:NAME`.
 //!
-//! A `Right` states what a request requires in the terms of both kinds. A [`Need`] names only a plain account's
-//! [`Permission`].
+//! A `Right` is something that a request needs. It says both which actions a user must be allowed, and which permission
+//! a plain account must have. A [`Need`] is a simpler form, with only the [`Permission`].
 //!
 //! The files are read at startup, polled for changes, and edited by admin requests (codes 50, 51, 53 and 3001 to 3008).
 //!
@@ -94,8 +94,8 @@ pub struct AclSettings {
     pub folder: Option<PathBuf>,
     /// Request codes that need an admin account, such as [`BROKER_ADMIN_CODES`].
     pub admin_codes: Vec<i32>,
-    /// Pairs of an admin request code and a non-admin account that may use it. This lets a filter server register
-    /// (code 301) without an admin account.
+    /// Exceptions to `admin_codes`: each lets one non-admin account use one request code. This lets a filter server
+    /// register (code 301) without an admin account.
     pub grants: Vec<(i32, String)>,
 }
 
@@ -170,15 +170,16 @@ pub struct AccessControl {
     user_settings: UserSettings,
 }
 
-/// The files that the rules come from. A file field is `None` if its kind of account is disabled.
+/// The files that the rules come from. `account_files` is `None` without plain accounts, and `user_file` is `None`
+/// without ACL 2.0.
 #[derive(Default)]
 struct RuleSources {
     account_files: Option<AccountFiles>,
     /// The compiled rules of `account_files` alone, without users.
     plain_rules: Rules,
     user_file: Option<UserFile>,
-    /// Users that no request to this server can change: the accounts with which the servers of a `minimq node` cluster
-    /// call each other or, on a name server, the administrators in its catalogs.
+    /// Users that no request to this server can change. In a `minimq node` cluster, these are the accounts with which
+    /// the servers call each other. On a name server, they are the administrators in its catalogs.
     fixed_users: Users,
 }
 
@@ -201,7 +202,7 @@ impl AccessControl {
     /// Reads all files. Creates the default file if it is missing.
     ///
     /// # Errors
-    /// The first error in any file. A server does not start with rules that it understands only in part.
+    /// The first error in any file. A server does not start if any rule is invalid.
     pub fn open(settings: AclSettings, clock: Clock) -> Result<Self, AclFileError> {
         Self::open_kinds(settings, true, None, clock)
     }
@@ -214,8 +215,8 @@ impl AccessControl {
         Self::read_kinds(settings, true, None, clock)
     }
 
-    /// As [`AccessControl::open`], but chooses the kinds of accounts: `has_accounts` enables those of `plain_acl.yml`,
-    /// and `users` those of ACL 2.0.
+    /// As [`AccessControl::open`], but chooses the kinds of accounts: `has_accounts` enables plain accounts, and
+    /// `users` enables ACL 2.0.
     ///
     /// # Errors
     /// The first error in any file.
@@ -271,7 +272,7 @@ impl AccessControl {
         Ok(control)
     }
 
-    /// A warning that names the accounts that still have a secret from the example file, if there are any.
+    /// A warning that lists the accounts whose secret is still one from the example file. `None` if there are none.
     pub(crate) fn example_secrets_warning(&self) -> Option<String> {
         let rules = self.rules.load();
         let mut names: Vec<String> = rules
@@ -329,7 +330,7 @@ impl AccessControl {
     }
 
     /// A hash of accounts and white lists, equal on servers with equal rules. It covers the secrets only if `requester`
-    /// is an admin account, because others could test guesses against it.
+    /// is an admin account, because other callers could use the hash to test guessed secrets.
     #[must_use]
     pub fn digest(&self, requester: &str) -> String {
         let rules = self.rules.load();
@@ -343,10 +344,10 @@ impl AccessControl {
         rules.accounts.is_empty() && rules.white_list == AddressList::default()
     }
 
-    /// Checks the files once and applies changes. If a file is broken or empty, its old rules stay in force, and the
-    /// reason is logged once until the file changes again.
+    /// Checks the files once and applies changes. If a file is invalid or empty, its old rules stay in force. The
+    /// reason is logged once for each change of the file.
     pub fn poll(&self) -> Poll {
-        // This periodic call also ends the window by which the logging of refusals is rate-limited.
+        // This periodic call also ends the audit log's rate-limit window.
         self.refusals.end_window_if_due();
         self.reload(&mut self.sources.lock())
     }
@@ -450,7 +451,7 @@ impl AccessControl {
         self.change_account_files(|files| files.delete_account(access_key))
     }
 
-    /// Replaces the global white list of one file (request 53), of the default file if `file` is `None` or empty.
+    /// Replaces the global white list in `file` (request 53). If `file` is `None` or empty, the default file is meant.
     /// Takes effect at once.
     ///
     /// # Errors
@@ -498,8 +499,8 @@ impl AccessControl {
     /// Changes users or policies. Writes the file, and takes effect at once.
     ///
     /// # Errors
-    /// `change` fails, or the file cannot be written. Nothing is changed then, with one exception that the error text
-    /// reports: a change that only revokes rights takes effect even if it cannot be written.
+    /// `change` fails, or the file cannot be written. Nothing is changed then, with one exception: a change that only
+    /// revokes rights takes effect even if it cannot be written. The error text says so.
     pub fn change_users(
         &self,
         change: impl FnOnce(&mut Users) -> Result<(), UserError>,
@@ -528,7 +529,7 @@ impl AccessControl {
         change: impl FnOnce(&mut AccountFiles) -> Result<Rules, AclFileError>,
     ) -> Result<(), AclFileError> {
         let mut sources = self.sources.lock();
-        // First apply what was edited by hand since the last check, so that this change does not undo it.
+        // First reload the files, so that this change does not undo a recent edit by hand.
         self.reload(&mut sources);
         let Some(files) = &mut sources.account_files else {
             return Err(AclFileError::Refused(

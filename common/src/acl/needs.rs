@@ -1,8 +1,9 @@
 //! The table of the access rights that each request code requires on brokers and filter servers.
 //! `docs/reference/rights.md` shows the same table.
 //!
-//! A `Right` is a `Requirement` of the table, resolved for one request: a level on a specific topic, group or the
-//! cluster.
+//! A `Requirement` is general, such as "may send to the topic named in the field `topic`". Filled in from one request,
+//! it becomes a `Right`, such as "may send to `Orders`". A `Need` is a `Right` reduced to what a plain account must
+//! have.
 
 use minimq_protocol::code::request;
 use minimq_protocol::header::FOR_GROUP;
@@ -21,6 +22,7 @@ pub enum Resource<'a> {
     Group(&'a str),
 }
 
+/// A permission, such as PUB, that a request needs on one topic or group, as checked by `AccessControl::check`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Need<'a> {
     pub resource: Resource<'a>,
@@ -53,10 +55,10 @@ impl<'a> Need<'a> {
     }
 }
 
-/// The needs of one request. Most have none or few.
+/// The needs of one request. Most requests have at most two.
 pub type Needs<'a> = SmallVec<[Need<'a>; 2]>;
 
-/// Where a request names a resource, and the access level required on that resource.
+/// One thing that a request code requires: where to find the resource, and which access level the caller needs on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Requirement {
     /// The topic named by this ext field of the request.
@@ -67,13 +69,13 @@ pub enum Requirement {
     Cluster(AccessLevel),
     /// Each topic and group in the body.
     Body(AccessLevel),
-    /// The original topic of each message, even if it is stored in a retry or other internal topic. The broker checks
-    /// this after reading the message.
+    /// The original topic of each message, even if the message is stored in a retry or other internal topic. The broker
+    /// checks this after reading the message.
     Message(AccessLevel),
     /// The topic and group of each entry of the answer. The handler omits the entries that the caller may not see.
     Entries(AccessLevel),
-    /// A level on the cluster that is needed to see other accounts' clients or quotas. Without it, the handler omits
-    /// them.
+    /// The cluster. A caller without this level is still served, but the answer omits other accounts' clients or
+    /// quotas.
     OtherAccounts(AccessLevel),
 }
 
@@ -188,6 +190,8 @@ pub const REQUIRED_RIGHTS: &[RequirementRow] = {
             requirements: &[Topic("topic", Read), Group("consumerGroup", Describe)],
         },
         RequirementRow {
+            // If the request names a group and topic, the answer also has their filter's failures and log lines (its
+            // "notes"). These may quote messages, so the topic needs `Read`.
             what: "deployed filters, with the notes of one",
             codes: &[GET_DEPLOYED_FILTERS],
             requirements: &[
@@ -244,6 +248,7 @@ pub const REQUIRED_RIGHTS: &[RequirementRow] = {
             ],
         },
         RequirementRow {
+            // `PREVIEW_EXPIRY` counts the messages that a shorter retention time would remove.
             what: "the state of the archive; what a shorter time would remove",
             codes: &[GET_ARCHIVE_STATUS, PREVIEW_EXPIRY],
             requirements: &[Topic("topic", Describe), Entries(Describe)],
@@ -285,6 +290,7 @@ pub const REQUIRED_RIGHTS: &[RequirementRow] = {
             requirements: &[OtherAccounts(Inspect)],
         },
         RequirementRow {
+            // The broker's "standing" is whether it follows the catalog, and how far it has applied it.
             what: "the broker's settings, totals, replication and standing in the catalog; the version of the \
                    accounts; check an expression",
             codes: &[
@@ -396,6 +402,7 @@ pub const REQUIRED_RIGHTS: &[RequirementRow] = {
             requirements: &[Cluster(Admin)],
         },
         RequirementRow {
+            // To "adopt" the archive is to become the one broker that writes to it. "Orphans" are its unused objects.
             what: "verify or adopt the archive; list or remove its orphans",
             codes: &[VERIFY_ARCHIVE, ADOPT_ARCHIVE, FIND_ARCHIVE_ORPHANS],
             requirements: &[Cluster(Admin)],
@@ -411,6 +418,7 @@ pub const REQUIRED_RIGHTS: &[RequirementRow] = {
             requirements: &[Cluster(Admin)],
         },
         RequirementRow {
+            // The account named in the key `filterServerAccessKey` may register a filter server without being an admin.
             what: "read the log; register a filter server, which `filterServerAccessKey` may too",
             codes: &[REGISTER_FILTER_SERVER, READ_LOG],
             requirements: &[Cluster(Admin)],
@@ -427,7 +435,7 @@ pub fn requirements_of(code: i32) -> Option<&'static [Requirement]> {
     Some(row.requirements)
 }
 
-/// Whether a code of a broker or filter server declares what it needs.
+/// Whether the table has a row for this request code.
 #[must_use]
 pub fn is_declared(code: i32) -> bool {
     requirements_of(code).is_some()
@@ -496,10 +504,11 @@ pub fn needs_of<'a>(code: i32, field: impl Fn(&str) -> Option<&'a str>) -> Optio
         };
         let permission = match right.plain {
             PlainRequirement::Permission(permission) => permission,
-            // Codes in this list are checked for an admin account separately.
+            // `AccessControl::check` itself requires an admin account for these codes, so they get no `Need`.
             PlainRequirement::Admin if BROKER_ADMIN_CODES.contains(&code) => return None,
-            // The request names an internal topic. Requiring `DENY` excludes everyone except an admin account without
-            // `topicPerms` and `groupPerms`.
+            // The request names an internal topic, which only admins may use. A `Need` cannot say "admin", so it asks
+            // for `DENY`, which no permission satisfies. Only an admin account without `topicPerms` and `groupPerms`
+            // passes, because its permissions are not checked.
             PlainRequirement::Admin => Permission::DENY,
         };
         Some(Need {
@@ -514,5 +523,5 @@ pub fn needs_of<'a>(code: i32, field: impl Fn(&str) -> Option<&'a str>) -> Optio
 /// messages.
 ///
 /// This is stricter than RocketMQ 4.9.8, which protects only changes of topics, groups and the broker's settings (17,
-/// 25, 200, 207 and 215). There, any account can make itself admin with the ACL requests (50 to 53).
+/// 25, 200, 207 and 215). In RocketMQ, any account can make itself admin with the ACL requests (50 to 53).
 pub const BROKER_ADMIN_CODES: &[i32] = &Trait::Admin.codes::<{ Trait::Admin.count() }>();

@@ -25,7 +25,7 @@ impl Permission {
         self.0
     }
 
-    /// The permission of a text. Accepts exactly `DENY`, `PUB`, `SUB`, `PUB|SUB` and `SUB|PUB`.
+    /// Accepts exactly `DENY`, `PUB`, `SUB`, `PUB|SUB` and `SUB|PUB`.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         match text {

@@ -47,7 +47,7 @@ impl Policy {
         self.exact.iter().chain(&self.prefixed)
     }
 
-    /// Adds entries. They replace the earlier ones for the same resources.
+    /// Adds entries, which replace any existing entries for the same resources.
     pub(super) fn merge(&mut self, entries: Vec<Entry>) {
         let replaced: BTreeSet<&ResourcePattern> =
             entries.iter().map(|entry| &entry.pattern).collect();
@@ -64,8 +64,8 @@ impl Policy {
             list.sort_by(|a, b| (&a.pattern, a.decision).cmp(&(&b.pattern, b.decision)));
             list.dedup();
         }
-        // Longest prefix first, and the catch-all `*`, which has no resource type, after patterns such as `Topic:*`.
-        // The sort is stable, so Deny stays before Allow.
+        // The longest prefix comes first. The catch-all `*` has no resource type, and comes after patterns such as
+        // `Topic:*`. The sort is stable, so Deny stays before Allow.
         self.prefixed.sort_by_key(|entry| {
             (
                 Reverse(entry.pattern.name.len()),
@@ -125,8 +125,8 @@ impl Policies {
     /// Finds the entry that decides a query. Returns the query that was evaluated, and that entry with its policy, or
     /// `None` if no entry matches.
     ///
-    /// The evaluated query differs from `query` in one case: for a retry or dead-letter topic that no entry names, in
-    /// full or by prefix, the rights on the topic's consumer group are checked instead.
+    /// The evaluated query differs from `query` in one case. If no entry names a retry or dead-letter topic, in full or
+    /// by prefix, the rights on the topic's consumer group are checked instead.
     pub(super) fn decide<'q>(
         &self,
         query: AccessQuery<'q>,

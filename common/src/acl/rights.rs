@@ -96,9 +96,10 @@ impl Rights {
         self.may_list(AccessLevel::Describe.on_both(group, topic))
     }
 
-    /// The rights needed to access a stored message: on its topic (its destination, if it waits in an internal topic),
-    /// and for a retry or dead letter also on its original topic. A sender can set any property, so a property is
-    /// trusted only in the topics where brokers and consumers set it.
+    /// The rights needed to access a stored message. The caller needs a right on the message's topic, or on its
+    /// destination topic if it waits in an internal one. A retry or dead letter also needs a right on its original
+    /// topic. A sender can set any property, so a property is trusted only in the topics where brokers and consumers
+    /// set it.
     pub fn on_message<'m>(
         &self,
         level: AccessLevel,
@@ -110,8 +111,8 @@ impl Rights {
             topic = properties.get(property::REAL_TOPIC).unwrap_or(topic);
         }
         // The property `RETRY_TOPIC` names the original topic. An orderly Java consumer sends its retries itself (they
-        // have `RECONSUME_TIME`), and omits the namespace from that name. The caller has no right on the bare name
-        // then, so a right on the name with the namespace added is accepted instead.
+        // have `RECONSUME_TIME`), and omits the namespace from that name. Such a consumer has a right only on the full
+        // name, so the name is also tried with the namespace added.
         let is_allowed_in_namespace = |origin: &str| {
             let full = name::with_namespace(origin, name::namespace_of(topic));
             properties.get(property::RECONSUME_TIME).is_some()
@@ -132,8 +133,8 @@ impl Rights {
             .chain(is_origin_unknown.then_some(Right::ADMIN))
     }
 
-    /// The length of the prefix of `messages` that the caller may consume. A forbidden message is not skipped, because
-    /// the group would lose it.
+    /// How many of `messages`, counted from the first, the caller may consume. Counting stops at a forbidden message,
+    /// because the group would lose that message if it were skipped.
     ///
     /// # Errors
     /// The caller may not consume the first message.
@@ -147,7 +148,7 @@ impl Rights {
         Ok(1 + others.iter().take_while(is_allowed).count())
     }
 
-    /// Whether each message of this topic needs its own check, because it comes from another topic.
+    /// Whether each message of this topic needs its own check, because the messages come from other topics.
     #[must_use]
     pub fn checks_each_message_of(&self, topic: &str) -> bool {
         self.0.is_some() && is_retry_or_dlq_topic(topic)

@@ -38,7 +38,7 @@ pub(super) struct Account {
 }
 
 impl Rules {
-    /// A user overrides an account with the same name.
+    /// A user overrides a plain account with the same name.
     pub(super) fn add_users(&mut self, users: &Users) {
         for (name, user) in &users.by_name {
             self.accounts
@@ -46,8 +46,8 @@ impl Rules {
         }
     }
 
-    /// Combines files in order. If several have the same access key, the first entry counts. Reports what is unusual
-    /// but not wrong to `warn`.
+    /// Combines files in order. If several accounts have the same access key, the first counts. Calls `warn` for values
+    /// that are suspicious but accepted.
     ///
     /// # Errors
     /// A message with the path, account and field of the first invalid value.
@@ -113,8 +113,8 @@ impl Rules {
             }
         }
         let mut all = format!("{:?}", (self.white_list.sorted_entries(), accounts));
-        // Add the users only if there are any, so that equal accounts give the same hash as on a release without
-        // support for users.
+        // Add the users only if there are any. A server without users then computes the same hash as an earlier release
+        // that does not support users.
         if !users.is_empty() {
             all.push_str(&format!("{users:?}"));
         }

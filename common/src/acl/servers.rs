@@ -1,6 +1,6 @@
 //! Reads the service accounts with which servers sign their requests to each other, in a cluster of nodes. The accounts
-//! are derived from the cluster's secret key. They have a file of their own, apart from the ordinary users, so that a
-//! new key takes effect even when no working account is left with which to edit the users.
+//! are derived from the cluster's secret key. They are kept in a file of their own, not in `users.json`. Changing users
+//! needs a working account, and after a change of the key there might be none.
 
 use std::path::Path;
 

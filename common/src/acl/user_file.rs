@@ -4,7 +4,7 @@
 //! The file may be a local copy of the users in the catalog or on the master. A copy from the catalog records its
 //! `origin`: the catalog version, and a digest by which edits by hand are detected.
 //!
-//! The "active" users are those in memory, against which requests are checked. After the start, they change in three
+//! The "active" users are those in memory, against which requests are checked. After startup, they change in three
 //! ways:
 //!
 //! - An admin request changes them: `save_or_revoke_in_memory`.
@@ -39,8 +39,8 @@ const MAX_LEN: usize = 8 << 20;
 /// restricted when the file has reached `MAX_LEN`. A change that adds no user, entry or address is never refused for
 /// size.
 const MAX_LEN_WITH_DENIALS: usize = 12 << 20;
-/// Parser limits without a cap on the number of JSON values. Saving adds the members that a handwritten file omits, so
-/// with a cap, a file that was readable could become unreadable by being saved.
+/// Parser limits without a cap on the number of JSON values. Saving adds the members that a handwritten file omits.
+/// With a cap, saving could therefore make a readable file unreadable.
 const FILE_LIMITS: Limits = Limits {
     nodes: usize::MAX,
     ..Limits::LARGE
@@ -54,21 +54,21 @@ pub(super) struct UserFile {
     /// Why the current content of the file could not be applied.
     pub(super) load_error: Option<String>,
     unsaved: Option<UnsavedRevocations>,
-    /// Whether no other server writes the file, so that any outside change is an operator's. False for a filter server,
-    /// which reads its broker's file, and for a master that may share the file with other masters.
+    /// Whether this is the only server that writes the file. If so, any other change was made by an operator. False for
+    /// a filter server, which reads its broker's file, and for a master that may share the file with other masters.
     is_only_writer: bool,
 }
 
 /// Exists while the active users have revocations that could not be written to the file.
 struct UnsavedRevocations {
-    /// The users when the file was last read or written.
+    /// The users that the file held when it was last read or written.
     in_file: Arc<Users>,
     cause: String,
 }
 
 impl UserFile {
-    /// A missing file means no users. A damaged file is an error, with no fallback to its `.bak`, which may hold rights
-    /// that were revoked.
+    /// A missing file means no users. A damaged file is an error. Its `.bak` is not used instead, because the backup
+    /// may hold rights that were revoked.
     pub(super) fn open(path: &Path) -> Result<Self, AclFileError> {
         let stamp = FileStamp::of(path).ok();
         let users = match read(path) {
@@ -154,9 +154,9 @@ impl UserFile {
         let Some(active_version) = self.users.catalog_version() else {
             return false;
         };
-        // If another broker writes this file too, two of its changes must not count as a rollback: it may overwrite an
-        // edit by hand with the catalog's users (first arm), or switch to a rebuilt catalog, which has a new id (third
-        // arm).
+        // Another broker that shares this file may make two changes that must not count as a rollback. It may overwrite
+        // an edit by hand with the catalog's users (first arm), or switch to a rebuilt catalog, which has a new id
+        // (third arm).
         let is_older = match from_file.catalog_version() {
             _ if !self.is_only_writer && self.users.are_edited() => false,
             Some(version) if version.id == active_version.id => {
@@ -186,8 +186,8 @@ impl UserFile {
         }
         tracing::warn!("access control: {load_error}");
         self.load_error = Some(load_error);
-        // Make the broker rewrite the file. The broker compares this `Arc` by pointer with the one it last stored, and
-        // stores the users again if they differ.
+        // Make the broker rewrite the file. It does so whenever this `Arc` is not the same pointer as the one that it
+        // last stored.
         self.users = Arc::new(Users::clone(&self.users));
         Poll::Reloaded
     }
@@ -285,7 +285,7 @@ pub fn unsaved_revocation_warning(control: &AccessControl) -> Option<String> {
     control.unsaved_warning.lock().clone()
 }
 
-/// Declares that no other server writes this server's users file, so that any outside change is an operator's.
+/// Declares that no other server writes this server's users file, so any other change was made by an operator.
 pub fn declare_only_writer(control: &AccessControl) {
     if let Some(file) = &mut control.sources.lock().user_file {
         file.is_only_writer = true;
@@ -315,8 +315,8 @@ pub fn replace_users(control: &AccessControl, mut users: Users) -> Result<(), Us
     let mut sources = control.sources.lock();
     let file = sources.user_file()?;
     let before = file.users.clone();
-    // Keep the record of the users that this broker created at startup. Its configuration may name other initial users
-    // than its master's.
+    // Keep the record of the users that this broker created at startup. This broker and its master may be configured
+    // with different initial users.
     users.migrated.extend(before.migrated.iter().cloned());
     let written = file.write(&users).map_err(|error| error.to_string());
     if let Err(cause) = &written {
@@ -376,7 +376,7 @@ impl Users {
         });
     }
 
-    /// A hash of users and policies. It is a secret, because guesses of passwords can be tested against it.
+    /// A hash of users and policies. Keep it secret, because it can be used to test guessed passwords.
     ///
     /// The hash is stored, and compared between brokers. It covers the `Debug` output of `Decision`, `Actions` and
     /// `Network`, so the names in these types must not change.
@@ -420,8 +420,8 @@ impl ToJson for UsersJson<'_> {
 }
 
 impl CatalogOrigin {
-    /// The origin for a replacement file that names no catalog version. With revision 0, the file is treated as edited
-    /// and its passwords as outdated.
+    /// The origin for a handwritten file that names no catalog version. With revision 0, the file counts as edited, but
+    /// as older than every user in the catalog, so its passwords are not copied there.
     fn with_unknown_revision(mut self) -> Self {
         self.version.revision = 0;
         self

@@ -11,8 +11,8 @@ use super::entry::{Decision, Entry, ResourcePattern, keyword_of, parse_keyword};
 use super::file::Secret;
 use super::policy::{POLICY_TYPES, Policies, PolicyType};
 
-/// The prefix of a [`UserError`] in a broker's answer, by which tools distinguish it from other refusals with the same
-/// code.
+/// The prefix of a [`UserError`] in a broker's answer. Tools use it to distinguish such an error from other refusals
+/// with the same code.
 pub const USER_REMARK: &str = "ACL 2.0: ";
 
 const MAX_USERS: usize = 10_000;
@@ -68,7 +68,8 @@ pub(super) struct User {
     pub(super) policies: Arc<Policies>,
 }
 
-/// All users. A change that fails leaves them as they were; `by_super` says whether a Super user asks for it.
+/// All users. A method that fails changes nothing. The parameter `by_super` says whether a Super user has requested the
+/// change.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Users {
     pub(super) by_name: BTreeMap<String, User>,
@@ -212,7 +213,7 @@ impl Users {
         let mut policies = Policies::clone(&user.policies);
         policies.get_mut(policy).remove(|other| *other == pattern);
         // Fail if nothing was removed but the user's other policy (Custom or Default) has the resource. RocketMQ's
-        // `mqadmin` cannot name a policy, and would otherwise report success while the entry stays active.
+        // `mqadmin` cannot say which policy it means, and would otherwise report success while the entry stays active.
         if policies == *user.policies && policies.entries().any(|entry| entry.pattern == pattern) {
             let policy = keyword_of(&policy, &POLICY_TYPES);
             return Err(format!(

@@ -44,7 +44,7 @@ pub struct Problem {
     pub key: String,
     /// The value. Hidden for secret keys.
     pub value: String,
-    /// What would have been right.
+    /// A description of the accepted values.
     pub expected: String,
 }
 
@@ -66,7 +66,7 @@ impl fmt::Display for Problem {
 pub struct Invalid {
     /// The key to change.
     pub key: &'static str,
-    /// What would have been right, and why.
+    /// The value that the key should have, and why.
     pub expected: String,
 }
 
@@ -110,7 +110,7 @@ pub enum ConfigError {
 /// Something that does not prevent a start but that the user should know.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Warning {
-    /// The key is unknown. It is kept and listed.
+    /// The key is unknown. It is kept, and appears in listings.
     Unknown {
         /// Where the key was set.
         origin: Origin,
@@ -201,7 +201,7 @@ pub enum UpdateError {
     NotMutable {
         /// The key.
         key: &'static str,
-        /// If mini-MQ ignores the key, the reason for that.
+        /// Why the key has no effect, if mini-MQ ignores it.
         reason: Option<&'static str>,
     },
     /// The key does not accept this value.

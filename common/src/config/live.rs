@@ -1,8 +1,8 @@
 //! `Config`: the configuration of a running server. Reads take no lock. Updates at run time are atomic, and are saved
 //! to the properties file.
 //!
-//! An *overlay* is a set of values from outside this server, such as the catalog's, that override all local sources
-//! (file, environment, command line).
+//! An *overlay* is a set of values from outside this server, for example from the catalog. It overrides all local
+//! sources (file, environment, command line).
 
 use std::collections::{HashMap, HashSet};
 use std::path::PathBuf;
@@ -41,7 +41,8 @@ pub struct Config<T: Section> {
 struct State {
     /// The known keys that were set explicitly, each with the origin of its effective value.
     explicit_keys: HashMap<&'static str, Origin>,
-    /// Changed keys that the environment or the command line will set again at the next start.
+    /// Keys that were changed at run time, but that the environment or the command line will set again at the next
+    /// start.
     overridden_at_start: HashMap<&'static str, Origin>,
     /// The keys of the overlay, each with the local value that the overlay hides.
     overlaid: HashMap<&'static str, String>,
@@ -102,8 +103,8 @@ pub struct Change {
 pub struct Update {
     /// Changed values, including derived ones, in the order of declaration.
     pub changed: Vec<Change>,
-    /// Keys that the environment or command line set at start. They will override the stored change at the next
-    /// start, so log a warning.
+    /// Changed keys that the environment or command line had set at startup. That source will override the saved change
+    /// at the next start, so the caller should log a warning.
     pub overridden_at_start: Vec<(&'static str, Origin)>,
 }
 
@@ -285,7 +286,7 @@ impl<T: Section> Config<T> {
     }
 
     /// Changes values at run time: all of them or none. They are first saved to the properties file, whose other lines
-    /// stay as they are. For an ignored key, only its current value is accepted.
+    /// stay as they are. A key that has no effect is accepted only with its current value.
     ///
     /// # Errors
     /// [`UpdateError`]: a key is unknown or cannot be changed, a value is wrong, values contradict each other, or the
@@ -370,7 +371,7 @@ impl<T: Section> Config<T> {
         self.values.store(Arc::new(values));
     }
 
-    /// Whether a source or an update has set this key.
+    /// Whether this key was set explicitly, at startup or by an update.
     #[doc(hidden)]
     pub fn is_given(&self, key: &str) -> bool {
         self.state.lock().explicit_keys.contains_key(key)
@@ -462,7 +463,8 @@ pub trait LayeredConfig<T>: Sized {
     /// Adds to the warnings from loading the configuration.
     fn add_warning(&mut self, warning: Warning);
 
-    /// The source that will undo the change of this key at the next start.
+    /// The source (environment or command line) that will override this key's run-time change at the next start, if
+    /// any.
     fn overriding_origin(&self, key: &str) -> Option<Origin>;
 
     /// Replaces the overlay, whose values must be valid. A later update of a key removes that key from the overlay.
@@ -535,7 +537,7 @@ impl<T: Section> std::fmt::Debug for Config<T> {
     }
 }
 
-/// What the settings that were applied so far have produced.
+/// Collects the values, warnings and problems while the settings are applied one by one.
 struct Loader<T> {
     values: T,
     explicit_keys: HashMap<&'static str, Origin>,
@@ -664,7 +666,7 @@ fn effective_value_of<T: Section>(
     value.filter(|value| !value.trim().is_empty())
 }
 
-/// Expands `~` and variables in the values of path keys, unless the path exists under its literal name.
+/// Expands `~` and variables in the values of path keys, unless the unexpanded path exists.
 fn expand_paths<T: Section>(
     given: &mut [(Option<&'static Key>, RawSetting)],
     warnings: &mut Vec<Warning>,

@@ -1,5 +1,5 @@
-//! Configuration. Each key is declared once with `config!`: its name, type, default, description
-//! and flags. The declaration makes the struct, the parser, the listing and the rules for changes at run time.
+//! Configuration. Each key is declared once with `config!`: its name, type, default, description and flags. From the
+//! declaration, the macro generates the struct, the parser, the listing and the rules for changes at run time.
 //!
 //! Values come from these sources, and later ones override earlier ones: the declared default, the properties file of
 //! `-c`, the environment (`MINIMQ_` and the key in upper case, with `_` for other characters: `MINIMQ_LISTENPORT`,
@@ -139,7 +139,7 @@ pub trait Section: Default + Clone + Send + Sync + 'static {
     #[doc(hidden)]
     fn show(&self, visit: &mut dyn FnMut(&'static Key, Option<String>));
 
-    /// Computes the defaults that depend on other keys. `given` tells whether the user has set a key, which then keeps
+    /// Computes the defaults that depend on other keys. `given` tells whether the user has set a key. Such a key keeps
     /// its value.
     #[doc(hidden)]
     fn derive(&mut self, given: &dyn Fn(&str) -> bool);

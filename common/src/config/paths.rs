@@ -75,8 +75,8 @@ fn expand_one(
     Ok(expanded + rest)
 }
 
-/// Whether a path with `~` or `$` in the list exists under that literal name. Releases up to 0.1.1 expanded nothing,
-/// and may have put a store there.
+/// Whether the list has a path with `~` or `$` that exists without being expanded. Releases up to 0.1.1 expanded
+/// nothing, and may have put a store there.
 pub(super) fn exists_as_written(list: &str) -> bool {
     let paths = list.split(',').map(str::trim);
     paths
@@ -84,14 +84,14 @@ pub(super) fn exists_as_written(list: &str) -> bool {
         .any(|path| Path::new(path).exists())
 }
 
-/// Looks for the ACL file under RocketMQ's home folder, then beside the configuration file. `None` means that
-/// `DEFAULT_ACL_FILE` under the working directory applies: it has entries and so takes precedence, or no other file
-/// exists.
+/// Looks for the ACL file under RocketMQ's home folder, then beside the configuration file. Returns `None` if
+/// `DEFAULT_ACL_FILE` in the working directory should be used. That file takes precedence if it has entries, and is
+/// also the fallback if no other file exists.
 pub(super) fn find_acl_file(
     rocketmq_home: Option<String>,
     config_file: Option<&Path>,
 ) -> Option<PathBuf> {
-    // Look for a YAML list item. That the default file exists is not enough, because a server creates an empty one at
+    // Look for a YAML list item. The file's existence proves nothing, because a server creates an empty file at
     // startup.
     let is_entry = |line: &[u8]| line.trim_ascii_start().starts_with(b"-");
     if std::fs::read(DEFAULT_ACL_FILE).is_ok_and(|text| {

@@ -1,6 +1,6 @@
 //! Detects settings that request access control or TLS under a key that this program does not read. They stop the
-//! startup, because the server would be less secure than its operator believes. Detection goes by the words in the
-//! key's name, since no list has every spelling.
+//! startup, because the server would be less secure than its operator believes. They are recognized by the words in the
+//! key's name, since no list of keys could have every spelling.
 
 pub(super) const SECRET_MASK: &str = "******";
 
@@ -46,7 +46,7 @@ const AFFIXES: &[&str] = &[
     "certpath",
     "keypath",
 ];
-/// A key with one of these words in its name requests security when it is false.
+/// A key with one of these words in its name requests security when its value is false.
 const NEGATIONS: &[&str] = &[
     "test",
     "disable",

@@ -121,7 +121,7 @@ impl Sources {
                 problems.push(problem(origin(), name, value, expected.to_owned()));
             }
         }
-        // Report a misplaced setting, unless the key has that value anyway from a real source.
+        // Report a misplaced setting, unless the configuration gives the key that same value anyway.
         for (origin, (key, value)) in misplaced_settings {
             if value_of(key).is_none_or(|set| set.trim() != value) {
                 problems.push(problem(
@@ -159,8 +159,8 @@ impl Sources {
         names.filter(is_misspelt).map(warning).collect()
     }
 
-    /// Warns of each `-D` option for Java, since none has an effect. Even `user.home` is ignored: applying it would
-    /// move the store of an existing server.
+    /// Warns of each `-D` option for Java, since mini-MQ ignores them all. Even `user.home` is ignored: applying it
+    /// would move the store of an existing server.
     fn java_property_warnings(&self) -> Vec<Warning> {
         let mut warnings = Vec::new();
         for (variable, options) in &self.environment {
@@ -229,7 +229,8 @@ impl Sources {
         T::keys(&mut |key: &'static Key| {
             // The main name comes last, so that its variable overrides those of the aliases.
             for name in key.aliases.iter().chain(std::iter::once(&key.name)) {
-                // Each start reads hundreds of keys several times, so spell only those that a variable may name.
+                // Startup goes through hundreds of keys several times. To save time, build a key's variable name only
+                // if the environment has a name of that length.
                 let len = ENV_PREFIX.len() + name.len();
                 if !self.environment.iter().any(|(name, _)| name.len() == len) {
                     continue;
@@ -271,7 +272,7 @@ const ENV_PREFIX: &str = "MINIMQ_";
 /// RocketMQ's scripts take the `tls.` keys from these variables.
 const JAVA_OPTIONS: [&str; 2] = ["JAVA_OPT", "JAVA_OPT_EXT"];
 /// Values that turn a feature on. An unknown `MINIMQ_` variable is checked as a security setting only if it has one of
-/// them. Variables with other values belong to another program, or come from Kubernetes, which sets
+/// them. A variable with another value may belong to another program. For example, Kubernetes sets
 /// `MINIMQ_SERVICE_PORT_TLS` for a service named `minimq`.
 const ENABLING_VALUES: [&str; 6] = ["true", "yes", "on", "1", "enforcing", "require"];
 /// These resemble keys, but are read by `mqadmin`.

@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
-/// When a value is parsed: at startup, or in a run-time update. The types in this file parse alike in both cases.
+/// When a value is parsed: at startup, or in a run-time update. It makes no difference to the types in this file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reading {
     /// At start.

@@ -20,7 +20,7 @@ const COUNT_INTERVAL: Duration = Duration::from_secs(60);
 /// The number of distinct texts tracked for one call site. Further texts share one count. Without a limit, clients
 /// could flood the log by making up topic or group names.
 const MAX_VARIANTS: usize = 10;
-/// The same limit for errors. It is higher, because each error may name different lost data.
+/// The same limit for errors. It is higher, because each error may report a different loss of data.
 const MAX_ERROR_VARIANTS: usize = 100;
 /// Each field is truncated to this length before lines are compared.
 const MAX_FIELD_BYTES: usize = 512;

@@ -71,7 +71,8 @@ pub(super) async fn serve(
                         answer(request, &shared).await
                     });
                 tokio::spawn(async move {
-                    // A client that is too slow gets no answer. If a client disconnects, nobody needs one.
+                    // A client that is too slow gets no answer. Errors are ignored, because they mean that the
+                    // connection is gone.
                     let _ = tokio::time::timeout(REQUEST_TIMEOUT, exchange).await;
                     drop(held_permit);
                 });

@@ -90,11 +90,13 @@ pub fn security_warnings(access: Option<&AccessControl>, tls: &ClientTls) -> Vec
     list.problems
 }
 
-/// A role whose health and metrics are served. During startup, it may be only the part of the role that already runs.
+/// A role whose health and metrics are served. During startup, the implementor may be just the part of the role that
+/// already runs.
 ///
-/// `ready`, `trouble` and `problems` describe the same health in rising detail, and by default each is derived from the
-/// one before. A role with only one reason not to be ready implements just `ready`. A role with several implements
-/// `problems`, and derives the simpler results from it with `Trouble::worst_of` and `Trouble::readiness`.
+/// `ready`, `trouble` and `problems` describe the same health in rising detail, and by default `trouble` is derived
+/// from `ready`, and `problems` from `trouble`. A role with only one reason not to be ready implements just `ready`. A
+/// role with several implements `problems`, and derives the simpler results from it with `Trouble::worst_of` and
+/// `Trouble::readiness`.
 pub trait Monitored: Send + Sync + 'static {
     /// Whether the role is ready for requests.
     ///
@@ -267,8 +269,8 @@ impl Monitoring {
     }
 }
 
-/// The warning for metrics whose series exceeded the limit. Skips the metrics in `warned_metrics`, and adds the others
-/// to it.
+/// The warning for metrics whose series exceeded the limit. Each metric is reported only once: `warned_metrics` records
+/// those already reported.
 fn dropped_series_warning(
     series_limit: usize,
     warned_metrics: &mut BTreeSet<String>,

@@ -1,4 +1,5 @@
-//! Encodes a server's metrics for a Prometheus scrape. Series over a per-family limit are dropped and counted.
+//! Encodes a server's metrics for a Prometheus scrape. Each metric may have a limited number of series. Further ones
+//! are dropped and counted.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -244,7 +245,7 @@ impl Collector for ScrapeCollector {
     }
 }
 
-/// The text of all metrics, and the metrics of which series were left out.
+/// Returns the text of all metrics, and the metrics that had too many series.
 pub(super) fn write(
     monitored: Arc<dyn Monitored>,
     labels: &[(String, String)],

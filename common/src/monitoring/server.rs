@@ -1,5 +1,5 @@
-//! Monitoring of a role that handles the requests of a TCP `Server`, whose request latencies are added to the role's
-//! metrics.
+//! Monitoring of a role that handles the requests of a TCP `Server`. The server's request latencies are added to the
+//! role's metrics.
 
 use std::fmt;
 use std::sync::{Arc, Weak};
