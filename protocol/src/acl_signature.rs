@@ -26,7 +26,7 @@ pub const UNIQUE_KEY_QUERY: &str = "_UNIQUE_KEY_QUERY";
 /// Bytes of a signature before Base64.
 const SIGNATURE_LEN: usize = 20;
 
-/// Ordinary requests have fewer than 24 fields, so this does not allocate.
+/// Holds up to 24 fields without allocating, which is enough for ordinary requests.
 type SortedFields<'a> = SmallVec<[(&'a str, &'a str); 24]>;
 
 /// The bytes that the signature covers.
@@ -61,15 +61,15 @@ impl SigningKey {
         }
     }
 
-    /// Signs data other than a request. Brokers authenticate to each other by signing a challenge together with their
-    /// description of themselves.
+    /// Signs data other than a request. Brokers authenticate to each other by signing a challenge together with a
+    /// description of the signing broker.
     #[must_use]
     pub fn prove(&self, content: &[u8]) -> Proof {
         let mac = self.proof_mac.clone().chain_update(content);
         mac.finalize().into_bytes().into()
     }
 
-    /// Whether `proof` is that of `content`, compared in constant time.
+    /// Whether `proof` is the correct proof for `content`. Compares in constant time.
     #[must_use]
     pub fn proves(&self, content: &[u8], proof: &Proof) -> bool {
         let mac = self.proof_mac.clone().chain_update(content);
@@ -93,7 +93,7 @@ impl SigningKey {
 
     /// Whether `signature` is correct for a request with these ext fields. Compares in constant time.
     ///
-    /// Clients up to 4.9.3 do not sign `_UNIQUE_KEY_QUERY`, later ones do. Accept both.
+    /// Clients up to 4.9.3 do not sign `_UNIQUE_KEY_QUERY`, but later ones do. Both forms are accepted.
     #[must_use]
     pub fn verify<'a>(
         &self,

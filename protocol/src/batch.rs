@@ -15,7 +15,8 @@ pub struct BatchRecord<'a> {
     pub flag: i32,
     /// The body; batches are not compressed.
     pub body: &'a [u8],
-    /// Properties of this message only, see [`crate::properties`]. The broker appends those of the request.
+    /// Properties of this message only, see [`crate::properties`]. The broker appends the properties from the request's
+    /// header.
     pub properties: &'a [u8],
 }
 

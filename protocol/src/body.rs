@@ -1,11 +1,12 @@
 //! The JSON bodies of requests and answers, and the configuration files with the same content.
 //!
 //! Each body is declared once with `body!`, which gives each field its JSON name, other accepted names, and its
-//! default. A missing JSON member gets the default, and so does null, except in an `Option`.
+//! default. A field gets its default if its JSON member is missing or null. In an `Option`, null is read as `None`
+//! instead.
 //!
 //! A *flavour* is either standard JSON or the dialect of Java's fastjson, in which numbers and objects can be keys. A
-//! body has the methods `from_json`, `to_json`, `to_json_pretty` (for configuration files) and `to_wire`, which uses
-//! the flavour that all of RocketMQ's clients can read for that body.
+//! body has the methods `from_json`, `to_json`, `to_json_pretty` (for configuration files) and `to_wire`. Each body
+//! declares the flavour for `to_wire`: one in which all of RocketMQ's clients can read it.
 
 mod acl;
 mod archive;
@@ -68,9 +69,9 @@ pub use users::*;
 
 /// Declares a body: a struct with public fields, `Default`, reading and writing.
 ///
-/// `struct Name: FLAVOUR, large { field: Type = "jsonName" | "otherName", default expression; … }`. Fields must be in
-/// the order of their JSON names, in which Java writes them; the compiler checks this. `to_wire` writes in `FLAVOUR`.
-/// `large` raises the size limit, for bodies that hold the tables of a whole broker.
+/// `struct Name: FLAVOUR, large { field: Type = "jsonName" | "otherName", default expression; … }`. Fields must be
+/// sorted by their JSON names, because Java writes them in that order. The compiler checks this. `to_wire` writes in
+/// `FLAVOUR`. `large` raises the size limit, for bodies that hold the tables of a whole broker.
 macro_rules! body {
     (
         $(#[$attribute:meta])*

@@ -34,8 +34,8 @@ macro_rules! codes {
 
 codes! {
     /// Request codes. Each description starts with the receiver: B broker, N name server, F filter server, C client, –
-    /// unused. It then says what the request does or returns; "it" is the receiver, and a bare number is another
-    /// request code.
+    /// unused. The rest says what the request does or returns. In these descriptions, "it" means the receiver, and a
+    /// bare number is another request code.
     ///
     /// "Our own" marks a request that only mini-MQ has. To "receive" is to consume in receive (POP) mode, as opposed to
     /// pulling by offset.

@@ -139,7 +139,7 @@ impl CompressionType {
         }
     }
 
-    /// The error of a program that was built without this compression.
+    /// The error to return if the program was built without this algorithm.
     #[must_use]
     #[doc(hidden)]
     pub fn missing(self) -> CompressionError {

@@ -46,7 +46,7 @@ impl DelayLevels {
         (level > 0).then(|| level.min(self.max_level()))
     }
 
-    /// Delay of a level in ms. Levels above the highest have its delay. `None` if the level is 0 or less.
+    /// Delay of a level in ms. A level above the highest counts as the highest. `None` if the level is 0 or less.
     #[must_use]
     pub fn delay_ms(&self, level: i32) -> Option<i64> {
         let index = usize::try_from(self.effective(level)? - 1).ok()?;

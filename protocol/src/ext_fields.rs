@@ -1,8 +1,8 @@
 //! [`ExtFields`]: how the ext fields of a command are stored.
 //!
 //! Reading a frame copies nothing: a field consists of two ranges of the header bytes. Only text that is not in the
-//! frame literally (JSON escapes, invalid UTF-8, fields that the program adds) is stored in an arena. Each thread
-//! reuses the memory of arenas. [`crate::header`] has typed access.
+//! frame literally (JSON escapes, invalid UTF-8, fields that the program adds) is stored in a side buffer, the *arena*.
+//! Each thread reuses the memory of its arenas. [`crate::header`] has typed access.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -179,8 +179,8 @@ impl ExtFields {
         self.buffers().resolve(span).as_str()
     }
 
-    /// Keys and values in the order of the frame, for typed headers. The value is `None` if an empty value means a
-    /// missing field.
+    /// Keys and values in the order of the frame, for typed headers. An empty value in a binary header is returned as
+    /// `None`, because it means a missing field.
     #[inline]
     pub(crate) fn raw(&self) -> impl Iterator<Item = (&[u8], Option<Text<'_>>)> {
         let (texts, empty_is_absent) = (self.buffers(), self.empty_is_absent);
@@ -193,8 +193,8 @@ impl ExtFields {
         })
     }
 
-    /// The value of `key`; if there are several, the last one. `None` if there is none, or if it is empty in a binary
-    /// header, where Java reads an empty value as missing.
+    /// The value of `key`; if there are several, the last one. `None` if the key is missing. In a binary header, an
+    /// empty value also counts as missing, as in Java.
     pub fn get(&self, key: &str) -> Option<&str> {
         let field = self
             .fields
@@ -227,7 +227,7 @@ impl ExtFields {
         self.fields.is_empty()
     }
 
-    /// Whether JSON carries an `extFields` member: there are fields, or the peer sent an empty object.
+    /// Whether a JSON header has an `extFields` member. It does if there are fields, or the peer sent an empty object.
     pub fn is_present(&self) -> bool {
         self.present || !self.fields.is_empty()
     }
@@ -371,7 +371,7 @@ impl Drop for Arena {
             return;
         }
         let text = std::mem::take(&mut self.0);
-        // This fails while the thread ends. Then the buffer is freed.
+        // This fails while the thread is ending, and the buffer is then freed instead of pooled.
         let _ = POOL.try_with(|pool| pool.borrow_mut().put(text));
     }
 }

@@ -48,7 +48,8 @@ pub fn java_string_hash(text: &str) -> i32 {
     JavaHash::default().update(text).finish()
 }
 
-/// The tags code of a consume-queue entry: the sign-extended hash of the whole `TAGS` value, 0 without tags.
+/// The *tags code*, which a consume queue entry stores for filtering: the sign-extended hash of the whole `TAGS` value,
+/// 0 without tags.
 #[must_use]
 pub fn tags_code(tags: Option<&str>) -> i64 {
     tags.map_or(0, |tags| i64::from(java_string_hash(tags)))

@@ -13,7 +13,7 @@ pub const DLQ_PREFIX: &str = "%DLQ%";
 pub const LMQ_PREFIX: &str = "%LMQ%";
 /// Suffix of a cluster's reply topic, after the cluster name.
 pub const REPLY_TOPIC_POSTFIX: &str = "REPLY_TOPIC";
-/// Prefix of groups that exist without being created and have no namespace.
+/// Prefix of system groups. They need not be created, and never get a namespace.
 pub const SYSTEM_GROUP_PREFIX: &str = "CID_RMQ_SYS_";
 /// Prefix of reserved topics.
 pub const SYSTEM_TOPIC_PREFIX: &str = "rmq_sys_";

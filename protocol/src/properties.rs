@@ -62,7 +62,7 @@ pub mod name {
     pub const TRAN_PREPARED_QUEUE_OFFSET: &str = "TRAN_PREPARED_QUEUE_OFFSET";
     /// Transaction checks so far.
     pub const TRANSACTION_CHECK_TIMES: &str = "TRANSACTION_CHECK_TIMES";
-    /// No transaction check before this age in seconds.
+    /// The broker does not check the transaction until the half message is this many seconds old.
     pub const CHECK_IMMUNITY_TIME_IN_SECONDS: &str = "CHECK_IMMUNITY_TIME_IN_SECONDS";
     /// Namespace of the client.
     pub const INSTANCE_ID: &str = "INSTANCE_ID";
@@ -156,7 +156,7 @@ pub fn priority_of(value: &str) -> Option<i32> {
 
 /// The properties text of a message, read in place.
 ///
-/// Uses Java's rules. The text between two 0x02 is a pair if it contains 0x01 with something before and after it;
+/// Uses Java's rules. The text between two 0x02 is a pair if it has a non-empty name, a 0x01 and a non-empty value;
 /// otherwise it is ignored. A value may itself contain 0x01. If a name is repeated, the last value counts.
 ///
 /// `__CRC32#` is ignored too: it is the checksum of one stored record, and no part of the message.

@@ -7,8 +7,8 @@ use crate::Command;
 #[doc(hidden)]
 pub const FIELD: &str = "refusal";
 
-/// The name of the header field that marks a request which a former master has forwarded to the new master. The answer
-/// carries the field too.
+/// The name of the header field that marks a request as forwarded by a former master to the new one. The answer carries
+/// the field too.
 #[doc(hidden)]
 pub const FORWARDED: &str = "forwarded";
 
@@ -44,7 +44,7 @@ pub enum RefusalKind {
     ReadingLog,
     /// The account or the signature of a proxy's client is wrong, as opposed to a missing right.
     Unauthenticated,
-    /// The site is closed, because a second one takes over. Connect again, to the address that leads there.
+    /// The site is closed, because a second site takes over. Connect to that site instead.
     Fenced,
 }
 

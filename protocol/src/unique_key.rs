@@ -17,8 +17,7 @@ use crate::message_id::MAX_ID_LEN;
 /// Length of the part after the address: process id, salt, time, counter.
 const TAIL_LEN: usize = 12;
 
-/// If the clock is set back to before the start of the month by no more than this, the time counts as the start of
-/// the month.
+/// If the clock is set back into the previous month by at most this much, keys get the time 0, the start of the month.
 const MAX_BACKWARD_STEP_MS: i64 = 1_000_000;
 
 /// Creates unique keys. A process should have only one.
@@ -134,7 +133,8 @@ pub struct UniqueKey {
 }
 
 impl UniqueKey {
-    /// Reads a key. Returns `None` for other texts, which may be valid keys of other clients.
+    /// Reads a key. Returns `None` if the text has another format. It may still be a valid key, since other clients use
+    /// other formats.
     #[must_use]
     pub fn parse(key: &str) -> Option<Self> {
         let mut bytes = [0; MAX_ID_LEN / 2];

@@ -96,15 +96,16 @@ body! {
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct ArchiveAdoption: Standard, large {
-        /// The number of later segments, written by the former owner, that the adopting broker does not serve.
+        /// The number of segments that the former owner wrote later, and that the new owner does not serve.
         abandoned: i64 = "abandoned";
         /// The number of segments that the broker found in the archive, and now serves.
         added: i64 = "added";
-        /// The number of segments that the broker had listed, but that the archive no longer has.
+        /// The number of segments that were in the broker's own list, but are missing from the archive.
         dropped: i64 = "dropped";
         /// The number of messages that were recorded as lost.
         lost_messages: i64 = "lostMessages";
-        /// Topics whose segments were not adopted, because their retention time (`reserve.time`) needs no archive.
+        /// Topics whose segments were not adopted, because their retention time (`reserve.time`) is too short to need
+        /// the archive.
         skipped_topics: Vec<String> = "skippedTopics";
     }
 }

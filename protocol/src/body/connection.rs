@@ -21,7 +21,7 @@ body! {
     #[non_exhaustive]
     #[doc(hidden)]
     pub struct ClientVersions: Fastjson {
-        /// Client id → the version of its library, for clients that name one.
+        /// Client id → the version of its library, for clients that report it.
         client_versions: Option<BTreeMap<String, String>> = "clientVersions";
     }
 }

@@ -39,8 +39,8 @@ body! {
         attached_timestamp: i64 = "attachedTimestamp";
         /// Consumer group.
         group: String = "group";
-        /// SHA-256 of the module, or empty. If set, a broker refuses the attachment if its module of this name and
-        /// version has a different hash.
+        /// SHA-256 of the module, or empty. If set, it must match the broker's module of this name and version, or the
+        /// broker refuses the attachment.
         hash: String = "hash";
         /// Distinguishes this attachment from earlier ones. Assigned by the broker.
         id: i64 = "id";
@@ -48,7 +48,7 @@ body! {
         name: String = "name";
         /// What becomes of a message on which the filter fails: one of [`Self::ON_ERROR`].
         on_error: String = "onError", default "fail".to_owned();
-        /// What the filter reads as its parameters.
+        /// The parameters that are passed to the filter.
         parameters: BTreeMap<String, String> = "parameters";
         /// Topic.
         topic: String = "topic";

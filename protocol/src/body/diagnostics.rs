@@ -35,7 +35,7 @@ body! {
     pub struct MixedMember: Standard {
         /// Its client id.
         client_id: String = "clientId";
-        /// Topics that differ.
+        /// The topics in which its subscription differs.
         topics: Vec<String> = "topics";
     }
 }
@@ -44,7 +44,7 @@ body! {
     /// Answer to GET_MIXED_SUBSCRIPTIONS (31001).
     #[derive(Eq)]
     pub struct MixedSubscriptions: Standard, large {
-        /// Group → members that differ.
+        /// Group → its members with a differing subscription.
         groups: BTreeMap<String, Vec<MixedMember>> = "groups";
     }
 }
@@ -89,7 +89,7 @@ body! {
         keys: String = "keys";
         /// The offset id of the waiting record.
         offset_id: String = "offsetId";
-        /// The queue to which it goes.
+        /// The queue to which it will be delivered.
         queue_id: i32 = "queueId";
         /// The handle for recalling the message. `None` if the message has no id.
         recall_handle: Option<String> = "recallHandle";

@@ -129,7 +129,7 @@ body! {
     pub struct GroupExtras: Fastjson {
         /// The group's attributes.
         attributes: Option<Attributes> = "attributes";
-        /// Messages of one message group are delivered in order. Default: false.
+        /// Whether messages with the same ordering key ("message group") are delivered in order. Default: false.
         consume_message_orderly: Option<bool> = "consumeMessageOrderly";
         /// Time limit for consuming a message, in minutes. Default: 15.
         consume_timeout_minute: Option<i32> = "consumeTimeoutMinute";

@@ -27,7 +27,8 @@ body! {
         client_version: i64 = "clientVersion";
         /// The group.
         consumer_group: String = "consumerGroup";
-        /// Only for people who read the file. [`ConsumerFilterData::is_dead`] decides; Java ignores this field too.
+        /// Written only for people who read the file. Programs use [`ConsumerFilterData::is_dead`], and Java ignores
+        /// this field too.
         dead: bool = "dead";
         /// When the last consumer left, in ms since 1970; 0 if there are consumers.
         dead_time: i64 = "deadTime";

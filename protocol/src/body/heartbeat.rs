@@ -10,7 +10,7 @@ wire_enum! {
         ConsumeActively = "CONSUME_ACTIVELY",
         /// The client pushes messages to a listener.
         ConsumePassively = "CONSUME_PASSIVELY",
-        /// Pop consumption of 5.x clients.
+        /// Receive (POP) mode of 5.x clients.
         ConsumePop = "CONSUME_POP",
     }
 }

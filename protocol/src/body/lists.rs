@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 body! {
     /// A table of strings: the answer to `GET_BROKER_RUNTIME_INFO` (28), `GET_KVLIST_BY_NAMESPACE` (219) and
-    /// `REGISTER_BROKER` (103). For the last, it holds the configuration of ordered topics.
+    /// `REGISTER_BROKER` (103). In the answer to a registration, it holds the configuration of ordered topics.
     #[derive(Eq)]
     #[doc(hidden)]
     pub struct KvTable: Fastjson, large {
@@ -31,7 +31,8 @@ body! {
     pub struct TopicList: Fastjson, large {
         /// Address of some broker; only in the answer to `GET_SYSTEM_TOPIC_LIST_FROM_NS` (304).
         broker_addr: Option<String> = "brokerAddr";
-        /// The topics; in the answer to `GET_SYSTEM_TOPIC_LIST_FROM_NS` (304) the names of all clusters and brokers.
+        /// The topics. In the answer to `GET_SYSTEM_TOPIC_LIST_FROM_NS` (304), this holds the names of all clusters and
+        /// brokers instead.
         topic_list: Vec<String> = "topicList";
     }
 }

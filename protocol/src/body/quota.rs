@@ -6,7 +6,7 @@ body! {
     /// One quota, and how it is used.
     #[non_exhaustive]
     pub struct QuotaUsage: Standard {
-        /// One-way sends that the quota has dropped. They count in `limited` too.
+        /// One-way sends that the quota has dropped. They are included in `limited`.
         dropped: i64 = "dropped";
         /// What the quota applies to: `topic`, `group` or `account`.
         kind: String = "kind";

@@ -21,7 +21,7 @@ body! {
         queue_id: i32 = "q";
         /// `"0"` unless the messages came from a retry topic. Copied from the receipt handles.
         retry: String = "r", default "0".to_owned();
-        /// The id of RocketMQ's "revive" queue, copied from the receipt handles.
+        /// The id of RocketMQ's internal queue for redeliveries, copied from the receipt handles.
         revive_qid: i32 = "rq";
         /// The queue offset that bit 0 of `bits` stands for.
         start_offset: i64 = "so";
@@ -136,7 +136,7 @@ body! {
         oldest_timestamp: i64 = "oldestTimestamp";
         /// The queue.
         queue: MessageQueue = "queue";
-        /// The topic is of type FIFO, but the group receives it without order.
+        /// Whether the topic is of type FIFO, but the group does not receive it in order.
         unordered: bool = "unordered";
         /// Messages that were not handed out yet.
         waiting: i64 = "waiting";

@@ -1,9 +1,9 @@
 //! The body of `REGISTER_BROKER` (103), with which a broker announces its topics to a name server (`RegisterBrokerBody`
 //! of RocketMQ 4.9.8).
 //!
-//! The plain form is JSON. The compressed form is zlib over: a block with the data version, the number of topics, a
-//! block for each topic, and a block with the filter servers. A block is a big-endian 32-bit length and that many
-//! bytes.
+//! The plain form is JSON. The compressed form is a zlib stream that contains a block with the data version, the number
+//! of topics, a block for each topic, and a block with the filter servers. A block is a big-endian 32-bit length and
+//! that many bytes.
 
 use super::{
     BodyError, DataVersion, Flavour, TopicConfig, TopicConfigWrapper, TopicFilterType, body,
@@ -18,8 +18,8 @@ body! {
     /// The topics and filter servers of a broker, plain form.
     #[derive(Eq)]
     pub struct RegisterBrokerBody: Fastjson, large {
-        /// Addresses of the broker's filter servers. `None` only for an explicit null, which means that they are not
-        /// stated.
+        /// Addresses of the broker's filter servers. `None` if the JSON has an explicit null: the broker then says
+        /// nothing about its filter servers.
         filter_server_list: Option<Vec<String>> = "filterServerList", default Some(Vec::new());
         /// The topics: all of them, or those that changed.
         topic_config_serialize_wrapper: TopicConfigWrapper = "topicConfigSerializeWrapper";
@@ -56,9 +56,8 @@ impl RegisterBrokerBody {
         }
     }
 
-    /// Reads the compressed form. Accepts additional parts in the text of a topic and additional data at the end, as
-    /// 5.x writes them. A malformed list of filter servers counts as empty, as in RocketMQ. Decompresses to at most
-    /// `max_len` bytes.
+    /// Reads the compressed form. Tolerates the extra data that 5.x writes in each topic's block and at the end. A
+    /// malformed list of filter servers counts as empty, as in RocketMQ. Decompresses to at most `max_len` bytes.
     pub fn from_compressed(body: &[u8], max_len: usize) -> Result<Self, BodyError> {
         let plain = CompressionType::Zlib
             .decompress(body, max_len)

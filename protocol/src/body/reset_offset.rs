@@ -109,7 +109,7 @@ impl ToJson for ResetOffsetBody {
 
 body! {
     /// The current offsets of running consumers: a client's answer to the broker (221), and the broker's answer to an
-    /// admin tool (223). Each uses one table; Java writes the other as `{}`.
+    /// admin tool (223). Each answer fills only one of the two tables. Java writes the unused one as `{}`.
     #[derive(Eq)]
     pub struct GetConsumerStatusBody: Fastjson, large {
         /// Client id → queue → offset, in the answer to `INVOKE_BROKER_TO_GET_CONSUMER_STATUS` (223).

@@ -46,15 +46,15 @@ body! {
     pub struct ConsumeStatus: Fastjson {
         /// Messages failed in the last hour.
         consume_failed_msgs: i64 = "consumeFailedMsgs";
-        /// Messages failed a second.
+        /// Failed messages per second.
         consume_failed_tps: f64 = "consumeFailedTPS";
-        /// Messages consumed a second.
+        /// Consumed messages per second.
         consume_ok_tps: f64 = "consumeOKTPS";
         /// Time to consume a batch.
         consume_rt: f64 = "consumeRT";
         /// Time of a pull.
         pull_rt: f64 = "pullRT";
-        /// Messages pulled a second.
+        /// Pulled messages per second.
         pull_tps: f64 = "pullTPS";
     }
 }
@@ -88,8 +88,8 @@ impl ConsumerRunningInfo {
     pub const CLIENT_VERSION: &'static str = "PROP_CLIENT_VERSION";
     /// Start time, ms since 1970.
     pub const CONSUMER_START_TIMESTAMP: &'static str = "PROP_CONSUMER_START_TIMESTAMP";
-    /// Marks a consumer in receive (POP) mode. Such a consumer reports another consume type, because the tools of
-    /// RocketMQ 4.x fail on `CONSUME_POP`.
+    /// Marks a consumer in receive (POP) mode. Such a consumer does not report its real consume type, because the tools
+    /// of RocketMQ 4.x fail on `CONSUME_POP`.
     #[doc(hidden)]
     pub const RECEIVES: &'static str = "PROP_RECEIVES";
 }

@@ -9,7 +9,7 @@ body! {
     pub struct SubscriptionGroupConfig: Fastjson {
         /// The id of the replica that the group reads from. 0 is the master.
         broker_id: i64 = "brokerId";
-        /// The group may consume as broadcast.
+        /// Whether the group may consume in broadcast mode.
         consume_broadcast_enable: bool = "consumeBroadcastEnable", default true;
         /// The group may consume at all.
         consume_enable: bool = "consumeEnable", default true;

@@ -10,7 +10,7 @@ body! {
     pub struct DataVersion: Fastjson {
         /// Changes since the table was made.
         counter: i64 = "counter";
-        /// Time of the last change, ms since 1970. Brokers before 4.0 misspell the name.
+        /// Time of the last change, ms since 1970. Brokers before 4.0 misspell the JSON name.
         timestamp: i64 = "timestamp" | "timestatmp";
     }
 }

@@ -1,5 +1,6 @@
 //! Parses the binary encoding of a frame's header (`RocketMQSerializable` of RocketMQ 4.9.8): the fixed fields, the
-//! remark, then the ext fields. Keys and values are kept as spans of the frame instead of being copied.
+//! remark, then the ext fields. Keys and values are not copied, but kept as `Span`s, which are byte ranges of the
+//! header.
 
 use bytes::{Buf, Bytes};
 

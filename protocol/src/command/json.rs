@@ -5,8 +5,8 @@
 //! and strings as numbers; additional commas in objects; the additional escapes of fastjson; invalid UTF-8, which is
 //! replaced.
 //!
-//! Text is returned as a `Span` of the header's bytes or, if it had to be unescaped or repaired, of the command's
-//! arena.
+//! Text is returned as a `Span`, a byte range. It points into the header or, if the text had to be unescaped or
+//! repaired, into a side buffer of the command, the *arena*.
 
 use std::ops::Range;
 
@@ -148,13 +148,13 @@ fn member_of(name: &[u8]) -> Member {
 struct Reader<'h, 'c> {
     text: &'h [u8],
     at: usize,
-    /// How many enclosing values are being skipped or kept as raw JSON. Above 0, strings are neither unescaped nor
-    /// checked for UTF-8.
+    /// The nesting depth inside a value that is being skipped or kept as raw JSON. While it is above 0, strings are
+    /// neither unescaped nor checked for UTF-8.
     skip_depth: u32,
-    /// Whether to read names and numbers in one step if they have the compact form that Java writes. The result is the
-    /// same.
+    /// Whether to use shortcuts for names and numbers in the compact form that Java writes. The result is the same
+    /// either way.
     use_fast_path: bool,
-    /// The whole header, if it is valid UTF-8. Then its parts need no check.
+    /// The whole header, if it is valid UTF-8. Its parts then need no UTF-8 check of their own.
     utf8_text: Option<&'h str>,
     /// Collects the fields. Its arena stores all unescaped text.
     ext: &'c mut ExtFields,
@@ -185,8 +185,8 @@ impl Reader<'_, '_> {
         Ok(())
     }
 
-    /// Reads the value of `extFields`, an object or null. If the member is repeated, the last one counts: `reset`
-    /// discards the earlier fields, and its argument records whether there is an object.
+    /// Reads the value of `extFields`, an object or null. If the member is repeated, the last one counts, because
+    /// `reset` discards the earlier fields. The argument of `reset` says whether the value is an object.
     fn read_ext_fields(&mut self) -> Result<()> {
         if self.peek() == Some(b'{') {
             self.ext.reset(true);
@@ -402,7 +402,7 @@ impl Reader<'_, '_> {
         }
     }
 
-    /// Skips a string in a nested value, which is kept as it is.
+    /// Skips a string inside a nested value. Such a value is kept as raw JSON, so the string is not unescaped.
     fn skip_string(&mut self, start: usize, mut escape: usize, quote: u8) -> Result<Span> {
         loop {
             let Some(end) = find_quote_or_escape(self.text, escape + 2, quote) else {

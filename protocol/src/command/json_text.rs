@@ -75,8 +75,8 @@ impl<'h> HeaderTail<'h> {
 
 /// The position of the first `quote` or backslash at or after `start`.
 ///
-/// Tests eight bytes at a time, because for short strings that is faster than starting `memchr`, which is used for
-/// long ones.
+/// Tests eight bytes at a time, which is faster than calling `memchr` for a short string. Long strings are left to
+/// `memchr`.
 #[inline(always)]
 pub(super) fn find_quote_or_escape(text: &[u8], start: usize, quote: u8) -> Option<usize> {
     const MEMCHR_THRESHOLD: usize = 64;
@@ -102,8 +102,8 @@ pub(super) fn find_quote_or_escape(text: &[u8], start: usize, quote: u8) -> Opti
 const ONE_IN_EACH_BYTE: u64 = 0x0101_0101_0101_0101;
 const BACKSLASHES: u64 = ONE_IN_EACH_BYTE * b'\\' as u64;
 
-/// Sets the high bit of the lowest zero byte of `word`; returns 0 if no byte is zero. Bits of higher bytes may be
-/// wrong.
+/// Sets the high bit of the lowest zero byte of `word`; returns 0 if no byte is zero. Higher bytes may be marked even
+/// if they are not zero.
 fn mark_first_zero_byte(word: u64) -> u64 {
     word.wrapping_sub(ONE_IN_EACH_BYTE) & !word & (ONE_IN_EACH_BYTE << 7)
 }

@@ -1,8 +1,9 @@
 //! [`Command`]: a request or an answer of RocketMQ's remoting protocol, and its encoders. The *head* of a frame is
 //! everything before its body.
 //!
-//! A received command only refers to its frame. A command that the program creates owns its fields. Frequent answers
-//! are written without a command: [`encode_answer_head`] encodes a typed header directly into the output buffer.
+//! A received command points into its frame instead of copying it. A command that the program creates owns its fields.
+//! Frequent answers are written without a command: [`encode_answer_head`] encodes a typed header directly into the
+//! output buffer.
 
 pub(crate) mod binary;
 pub(crate) mod json;
@@ -37,7 +38,7 @@ pub enum SerializeType {
 }
 
 impl SerializeType {
-    /// Decodes the top byte of the header word.
+    /// Decodes the top byte of the header word (see [`crate::frame`]).
     #[doc(hidden)]
     pub fn from_byte(byte: u8) -> Option<Self> {
         match byte {
@@ -106,7 +107,7 @@ pub struct RequestId {
 }
 
 impl Command {
-    /// A request without fields: our language and version, JSON, opaque 0 (the transport sets it).
+    /// A request without fields, with a JSON header and mini-MQ's language and version. The transport sets `opaque`.
     pub fn request(code: i32) -> Self {
         Self {
             code,
@@ -128,7 +129,7 @@ impl Command {
         Self::response(request.id(), code)
     }
 
-    /// An answer to the request of that id.
+    /// An answer to the request with this id.
     #[doc(hidden)]
     pub fn response(id: RequestId, code: i32) -> Self {
         let mut response = Self::request(code);
@@ -214,9 +215,9 @@ impl Command {
 
     /// Appends length field, header word and header. The length includes [`Command::body`], which is not appended.
     ///
-    /// A header over 16 MiB, or a key over 32,767 bytes in a binary header, cannot be sent. In this case the fields are
-    /// left out and the remark says so; the code of an answer becomes 1 (`SYSTEM_ERROR`). The sender must check the
-    /// length of the whole frame.
+    /// A header over 16 MiB, or a key over 32,767 bytes in a binary header, cannot be sent. The fields are then left
+    /// out, and the remark says so. If the command is an answer, its code becomes 1 (`SYSTEM_ERROR`). The sender must
+    /// check the length of the whole frame.
     #[doc(hidden)]
     pub fn encode_head(&self, out: &mut BytesMut) {
         self.encode_head_for(out, self.body.len());

@@ -2,8 +2,8 @@
 //! the frame, without building a [`Command`].
 //!
 //! The Java client and the client crate write this layout. Every other frame, valid or not, is left to the general
-//! parser, [`crate::frame::parse`], which gives the same result for the frames that both accept. A JSON send that takes
-//! the general parser costs the broker about a quarter more processor time.
+//! parser, [`crate::frame::parse`]. For a usual send, both parsers give the same result. A JSON send that needs the
+//! general parser costs the broker about a quarter more processor time.
 //!
 //! The layout is `{"code":310,"extFields":{"a":"…","b":"…",…},"flag":0,…}`, without whitespace. The ext fields of a
 //! send have one-letter names. `i` holds the message's properties, and is the only value that may contain escapes.
@@ -68,7 +68,7 @@ pub struct UsualSend {
 #[doc(hidden)]
 pub struct FieldTexts<'f>([Option<&'f str>; NAMES.len()]);
 
-/// The ranges point into `arena`.
+/// The parsed fields. The ranges point into `arena`, a buffer that holds copies of the texts.
 #[derive(Debug, Default)]
 struct Fields {
     /// Holds the numeric and boolean fields. Its string fields are empty.
@@ -89,7 +89,7 @@ impl UsualSend {
         Self::read_with_texts(frame, &mut FieldTexts::default())
     }
 
-    /// As [`UsualSend::read`]. Fills `texts`, which must be empty, for [`UsualSend::ext_fields`].
+    /// As [`UsualSend::read`], but also fills `texts`, which [`UsualSend::ext_fields`] needs. `texts` must be empty.
     #[doc(hidden)]
     pub fn read_with_texts<'f>(frame: &'f Bytes, texts: &mut FieldTexts<'f>) -> Option<Self> {
         // The frame's prefix ends with one byte for the header's encoding, and three bytes for the header's length.
@@ -134,7 +134,7 @@ impl UsualSend {
             .collect()
     }
 
-    /// The request as the general parser reads it. That parser accepts every usual send.
+    /// Parses the frame again with the general parser, which accepts every usual send.
     #[doc(hidden)]
     pub fn to_command(&self) -> Option<Command> {
         crate::frame::parse(self.frame.clone()).ok()

@@ -151,7 +151,8 @@ fn put_int(out: &mut BytesMut, number: i32) {
 struct JsonSink<'o> {
     out: &'o mut BytesMut,
     opening: &'static [u8],
-    /// Zero until the first field is written. Only that matters, so `begin_named` does not count later fields.
+    /// Zero until the first field is written. Only the difference between zero and non-zero matters, so `begin_named`
+    /// does not count later fields.
     field_count: usize,
 }
 
@@ -175,8 +176,8 @@ impl<'o> JsonSink<'o> {
         self.field_count += 1;
     }
 
-    /// Writes a field up to the opening quote of its value. The pre-encoded name starts with a separator, which the
-    /// first field replaces with `opening`.
+    /// Writes a field up to the opening quote of its value. The pre-encoded name starts with a separator. For the first
+    /// field, `opening` is written instead of that separator.
     #[inline]
     fn begin_named(&mut self, name: &FieldName) {
         if self.field_count == 0 {
@@ -227,7 +228,7 @@ impl FieldSink for JsonSink<'_> {
 /// Ends the value of a field and starts the name of the next.
 const JSON_SEPARATOR: &[u8] = b"\",\"";
 
-/// The name of a declared field, and the start of the field in both encodings.
+/// The name of a declared field, with the bytes that precede its value in each of the two encodings.
 #[derive(Debug)]
 pub struct FieldName {
     pub(crate) text: &'static str,
@@ -312,8 +313,8 @@ fn put_escaped(out: &mut BytesMut, text: &str) {
 fn first_escaped(text: &[u8]) -> Option<usize> {
     const ONES: u64 = u64::MAX / 255;
     const HIGH: u64 = ONES << 7;
-    // `zero`, `is_control` and `equal` each yield a word that has a `HIGH` bit if any byte is, respectively, zero,
-    // below 0x20, or equal to the given byte.
+    // `zero`, `is_control` and `equal` each test all eight bytes: for zero, for a value below 0x20, and for a given
+    // value. The result has a `HIGH` bit set if any byte passes the test.
     let zero = |bytes: u64| bytes.wrapping_sub(ONES) & !bytes;
     let is_clean = |chunk: &[u8; 8]| {
         let chunk = u64::from_ne_bytes(*chunk);

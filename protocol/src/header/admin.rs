@@ -48,7 +48,7 @@ header! {
         group_name: &'a str = b"groupName",
         /// Whether to delete the group's offsets too.
         remove_offset: bool = b"removeOffset" or false,
-        /// The name of `remove_offset` in 5.x.
+        /// The same as `remove_offset`, under the name that 5.x uses.
         clean_offset: Option<bool> = b"cleanOffset",
     }
 
@@ -133,7 +133,7 @@ header! {
         dest_group: &'a str = b"destGroup",
         /// Only this topic.
         topic: Option<&'a str> = b"topic",
-        /// Whether the group may be offline.
+        /// Whether to also copy the offsets in topics to which the source group's members do not subscribe.
         offline: bool = b"offline" or false,
     }
 

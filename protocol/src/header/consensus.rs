@@ -35,7 +35,7 @@ header! {
         broker_addr: &'a str = b"brokerAddr",
         /// The address from which slaves replicate the broker's log.
         ha_server_addr: &'a str = b"haServerAddr",
-        /// The epoch in which the broker is the master or follows one; 0 right after it starts.
+        /// The epoch in which the broker is currently master or slave. 0 right after it starts.
         epoch: i64 = b"epoch",
         /// The newest epoch known to the broker's store.
         newest_epoch: i64 = b"newestEpoch",
@@ -50,13 +50,13 @@ header! {
         leaving: bool = b"leaving" or false,
         /// Only from the master: the brokerIds of the proposed in-sync set, separated by `,`.
         in_sync: Option<Cow<'a, str>> = b"inSync",
-        /// Only from the master: the version of the in-sync set that the proposal replaces.
+        /// Only from the master: the version of the in-sync set that `in_sync` is to replace.
         version: Option<i64> = b"version",
     }
 
     /// Answer to `REPORT_MEMBER` (31020).
     pub struct ReportMemberResponse<'a> {
-        /// The epoch of the set; 0: it had no master yet.
+        /// The epoch of the set, or 0 if it has never had a master.
         epoch: i64 = b"epoch",
         /// The brokerId of its master, if it has one.
         master_broker_id: Option<i64> = b"masterBrokerId",
@@ -70,7 +70,7 @@ header! {
         version: i64 = b"version",
         /// Whether the master must step down.
         step_down: bool = b"stepDown" or false,
-        /// The name server's time, ms since 1970. It only serves to warn of clocks that differ.
+        /// The name server's time, ms since 1970. The broker uses it only to warn if their clocks differ.
         time: Option<i64> = b"time",
     }
 

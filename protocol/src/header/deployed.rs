@@ -26,7 +26,7 @@ header! {
 
     /// Request `LOAD_FILTER` (31011), which loads a filter into a filter server. The body is the module.
     pub struct LoadFilterRequest<'a> {
-        /// The attachment, in JSON. Without one the module is only checked.
+        /// The attachment, in JSON. If it is absent, the module is only validated.
         attachment: Option<&'a str> = b"attachment",
     }
 
@@ -42,7 +42,7 @@ header! {
         /// One character for each evaluated record, in order: `1` to keep it, `0` to drop it. Any further records were
         /// not evaluated.
         verdicts: &'a str = b"verdicts" or "",
-        /// If the filter failed, the reason. It concerns the first record that has no verdict.
+        /// If the filter failed, the reason. The filter failed on the first record that has no verdict.
         failure: Option<&'a str> = b"failure",
     }
 }

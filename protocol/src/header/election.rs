@@ -39,8 +39,8 @@ header! {
         master_addr: &'a str = b"masterAddr",
         /// The address from which slaves replicate the new master's log.
         ha_server_addr: &'a str = b"haServerAddr",
-        /// Orders competing promotions: the highest value wins. It is the time of the promotion in ms since 1970,
-        /// except in the step `elected`, where it is the epoch that the name servers assigned.
+        /// If several slaves were promoted, the one with the highest value wins. It is the time of the promotion in ms
+        /// since 1970, except in the step `elected`, where it is the epoch that the name servers assigned.
         elected: i64 = b"elected",
     }
 

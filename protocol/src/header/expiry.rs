@@ -1,5 +1,4 @@
-//! Header fields with which mini-MQ guards against deleting messages too early, through a wrong clock or a shortened
-//! retention time.
+//! Header fields with which mini-MQ keeps a wrong clock or a shortened retention time from deleting messages too early.
 
 use super::header;
 

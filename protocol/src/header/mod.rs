@@ -61,7 +61,8 @@ pub trait Header<'a>: Sized {
     fn write(&self, sink: &mut impl FieldSink);
 }
 
-/// Receives the fields of typed headers: ext fields, or the output buffer in one of the two encodings.
+/// A destination for the fields of a typed header: either an `ExtFields`, or an output buffer in one of the two
+/// encodings.
 pub trait FieldSink {
     fn put(&mut self, key: &str, value: &str);
 

@@ -3,17 +3,17 @@
 
 use super::header;
 
-/// An ext field that negotiates incremental registrations (103). The broker sets it in a request, and the name server
-/// repeats it in the answer if it treats a registration with a single topic as a change of that topic. Other name
-/// servers would take that for the complete list of the broker's topics.
+/// An ext field that negotiates incremental registrations (103). The broker sets it in a request. A name server repeats
+/// it in the answer if it accepts a registration with a single topic as an update of just that topic. Other name
+/// servers would take such a registration for the complete list of the broker's topics.
 pub const TAKES_PARTS: &str = "takesParts";
 
-/// An ext field of mini-MQ in registrations (103) of masters that the name servers elected: the epoch of the election.
-/// A name server that knows a later one refuses the registration.
+/// An ext field of mini-MQ in the registration (103) of an elected master: the epoch of its election. A name server
+/// that knows a later epoch refuses the registration.
 pub const MASTER_EPOCH: &str = "masterEpoch";
 
 /// An ext field of mini-MQ in the answer to a master's registration (103): the address of the previous master with this
-/// broker name, if a broker is still registered there.
+/// broker name, if a broker is still registered at that address.
 pub const REPLACED_MASTER: &str = "replacedMaster";
 
 /// The key under which a mini-MQ server reports why it cannot do its job; absent if the server is healthy. It appears
@@ -76,7 +76,7 @@ header! {
         body_crc32: i32 = b"bodyCrc32" or 0,
     }
 
-    /// Answer to `REGISTER_BROKER` (103). Only a slave whose master is known gets values.
+    /// Answer to `REGISTER_BROKER` (103). The fields are set only for a slave whose master is known.
     pub struct RegisterBrokerResponse<'a> {
         /// Where the slave fetches the log.
         ha_server_addr: Option<&'a str> = b"haServerAddr",
@@ -138,7 +138,7 @@ header! {
 
     /// Answer to `QUERY_DATA_VERSION` (322).
     pub struct QueryDataVersionResponse {
-        /// Whether the broker should register.
+        /// Whether the name server's data about the broker is outdated, so that the broker should register again.
         changed: bool = b"changed",
     }
 

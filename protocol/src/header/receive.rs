@@ -4,7 +4,7 @@ use std::fmt;
 
 use super::header;
 
-/// The result code of `POP_MESSAGE` if a limit is reached. For other requests the number has another meaning.
+/// The result code of `POP_MESSAGE` if a limit is reached. For other requests, 209 has another meaning.
 pub const POLLING_FULL: i32 = 209;
 /// The result code of `POP_MESSAGE` if no message arrived in time.
 pub const POLLING_TIMEOUT: i32 = 210;
@@ -12,8 +12,8 @@ pub const POLLING_TIMEOUT: i32 = 210;
 pub const MOST_RECEIVED: i32 = 32;
 /// The longest time for which a request hides a message: 12 hours, as in RocketMQ's proxy.
 pub const LONGEST_INVISIBLE_MS: i64 = 12 * 3_600_000;
-/// An ext field in mini-MQ's answers: how many of the request's receipt handles were stale, because they refer to an
-/// earlier delivery of their message or to no delivery at all.
+/// An ext field in mini-MQ's answers: how many of the request's [`ReceiptHandle`]s were stale. A stale handle refers to
+/// an earlier delivery of its message, or to no delivery at all.
 pub const STALE: &str = "stale";
 /// An ext field of `POP_MESSAGE`, mini-MQ only: the broker validates the request and stores the start offsets of a new
 /// group, but delivers no message.
@@ -41,7 +41,8 @@ header! {
         exp_type: Option<&'a str> = b"expType",
         /// Tags or SQL.
         exp: Option<&'a str> = b"exp",
-        /// Keeps the order of each message group, even if the consumer group is not configured for ordering.
+        /// Delivers messages with the same ordering key in order, even if the consumer group is not configured for
+        /// ordering.
         order: bool = b"order" or false,
         /// Identifies this attempt. If the answer is lost, a retry with the same id gets the same messages.
         attempt_id: Option<&'a str> = b"attemptId",
@@ -86,9 +87,9 @@ header! {
         invisible_time: i64 = b"invisibleTime",
         /// If true, this delivery does not count towards the message's retry limit.
         suspend: bool = b"suspend" or false,
-        /// mini-MQ only, for a failed message. `retry` dead-letters the message at once if this was its last attempt; a
-        /// negative `invisible_time` then selects the backoff of the group's retry policy. `reject` always dead-letters
-        /// the message.
+        /// mini-MQ only: how to treat a failed message. `reject` makes it a dead letter. `retry` does so only if this
+        /// was its last attempt. With `retry`, a negative `invisible_time` selects the backoff of the group's retry
+        /// policy.
         outcome: Option<&'a str> = b"outcome",
         /// mini-MQ only: overrides the group's `retryMaxTimes`.
         max_reconsume_times: Option<i32> = b"maxReconsumeTimes",

@@ -37,7 +37,7 @@ header! {
     /// Request `FIND_ARCHIVE_ORPHANS` (31074).
     #[non_exhaustive]
     pub struct ArchiveOrphansRequest {
-        /// Whether to remove the orphans instead of only listing them.
+        /// Whether to remove the orphans (unused objects in the archive) instead of only listing them.
         remove: bool = b"remove" or false,
     }
 

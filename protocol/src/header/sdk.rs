@@ -8,7 +8,7 @@ use crate::Command;
 
 /// The ext field with the SDK client's `ip:port`. Its presence marks a request as proxied.
 pub const SDK_PEER: &str = "sdkPeer";
-/// A heartbeat with this ext field registers no client, but is a long poll for lost permissions. The broker holds the
+/// A heartbeat with this ext field registers no client, but waits for a loss of permissions. The broker holds the
 /// request for the given number of ms, and refuses it as soon as a permission that the heartbeat needs is revoked.
 pub const WATCH_RIGHTS: &str = "watchRightsMillis";
 /// A heartbeat or a receive with this ext field creates no group, and is refused with `SUBSCRIPTION_GROUP_NOT_EXIST` if
@@ -30,8 +30,8 @@ pub const SDK_CLIENT: &str = "sdkClient";
 /// received messages has reached the client. The request names the first message of the batch.
 #[doc(hidden)]
 pub const SDK_PASSED_ON: &str = "sdkPassedOn";
-/// Marks the heartbeat of a client that has no Telemetry stream at this proxy, so the broker cannot send requests to
-/// that client.
+/// Marks the heartbeat of a client that has no Telemetry stream (the gRPC stream for requests to the client) at this
+/// proxy. The broker then cannot send requests to that client.
 #[doc(hidden)]
 pub const SDK_WITHOUT_STREAM: &str = "sdkWithoutStream";
 

@@ -31,7 +31,7 @@ header! {
         unit_mode: bool = b"unitMode" or false,
         /// Overrides the consumer group's retry limit, for a message sent to a `%RETRY%` topic.
         max_reconsume_times: Option<i32> = b"maxReconsumeTimes",
-        /// Whether the body is a batch. The broker goes by this field, not by the request code.
+        /// Whether the body is a batch. The broker decides that by this field, not by the request code.
         batch: bool = b"batch" or false,
         bname: Option<&'a str> = b"bname",
     }
@@ -209,7 +209,7 @@ impl<'a> Header<'a> for SendMessageRequestV2<'a> {
     }
 }
 
-/// Writes the fields before those that differ from message to message.
+/// Writes the fields `a` to `f`. They precede the per-message fields: time, flag and properties.
 fn write_leading_fields(request: &SendMessageRequest<'_>, sink: &mut impl FieldSink) {
     header_fields!(@write request, sink,
         producer_group = b"a",
@@ -221,7 +221,7 @@ fn write_leading_fields(request: &SendMessageRequest<'_>, sink: &mut impl FieldS
     );
 }
 
-/// Writes the fields after those that differ from message to message.
+/// Writes the fields `j` to `n`, which follow the per-message fields.
 fn write_trailing_fields(request: &SendMessageRequest<'_>, sink: &mut impl FieldSink) {
     header_fields!(@write request, sink,
         reconsume_times = b"j",
@@ -249,7 +249,7 @@ impl SendMessageTemplate {
     }
 }
 
-/// A template together with the fields it leaves out. Writes the same as [`SendMessageRequestV2`].
+/// A template together with the per-message fields. It encodes to the same bytes as [`SendMessageRequestV2`].
 #[derive(Clone, Debug)]
 pub struct SendMessageFilled<'a> {
     pub template: &'a SendMessageTemplate,

@@ -5,8 +5,8 @@
 use super::header;
 
 /// The value of [`ListUsersRequest::reveal`] that asks for passwords. It is deliberately unusual. A request's signature
-/// covers the values of its fields but not their names. If the value were `true`, an eavesdropper could reuse the
-/// signature of another request with that value to read the passwords.
+/// covers the values of its fields but not their names. If the value were `true`, an eavesdropper could take the
+/// signature of any request that has a field `true`, and reuse it to read the passwords.
 pub const REVEAL_PASSWORDS: &str = "passwords of all users";
 
 header! {
@@ -64,7 +64,7 @@ header! {
     /// client's frame. The optional fields are for the master's audit log.
     #[non_exhaustive]
     pub struct ForwardUserChangeRequest<'a> {
-        /// The IP address from which the slave has got the request.
+        /// The IP address from which the slave received the request.
         client_addr: &'a str = b"clientAddr",
         /// The account name in the client's request.
         client: Option<&'a str> = b"client",

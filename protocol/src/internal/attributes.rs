@@ -13,7 +13,7 @@ pub struct Attribute {
     is_fixed: bool,
 }
 
-/// The values that brokers honour.
+/// The values that an attribute may have.
 enum AllowedValues {
     OneOf(&'static [&'static str]),
     Number {
@@ -229,8 +229,8 @@ impl Owner {
                 None if self == Self::Topic => {
                     return Err(AttributeError::NoSign(prefixed_key.clone()));
                 }
-                // Except for topics, a key without a sign sets the attribute, because tools write back the settings of
-                // a group as they have read them.
+                // For a group or account, a key without a sign also sets the attribute. Tools read a group's settings,
+                // which have no signs, and write them back as they are.
                 None => prefixed_key,
             };
             self.check(key, value)?;

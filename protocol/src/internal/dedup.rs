@@ -13,16 +13,16 @@ pub const WINDOW_ATTRIBUTE: &str = "dedup.window";
 pub const DEDUP_ID: &str = "DEDUP_ID";
 /// The ext field with a topic's window, in the answer to `DESCRIBE_FOR_SDK`.
 pub const WINDOW_FIELD: &str = "dedupWindow";
-/// The ext field of a send's answer that is `true` if all of its messages were stored before.
+/// The ext field of a send's answer that is `true` if all of its messages were duplicates.
 pub const DUPLICATE: &str = "duplicate";
 /// The ext field of a send's answer with the [`Placement`] of each message, joined by `,`. Present if any message is a
 /// duplicate.
 pub const PLACEMENTS: &str = "placements";
 /// The prefix of a key in a broker's runtime table; the topic's name follows. The key exists if the broker remembers
-/// the topic's messages for less than the configured window, and its value is the number of seconds covered.
+/// the topic's messages for less than the configured window, and its value is that shorter time in seconds.
 pub const SHORT_WINDOW: &str = "dedupShortWindow@";
 
-/// A longer key is left out of a placement, so that the answer to a batch stays small.
+/// A longer unique key is left out of a [`Placement`], so that the answer to a batch stays small.
 const MAX_KEY_LEN: usize = 128;
 
 /// Where one message of a send is stored. Formatted as `QUEUE:OFFSET`, or `QUEUE:OFFSET:KEY` for a duplicate.
@@ -112,7 +112,7 @@ impl<'a> Header<'a> for SendAnswer<'a> {
     }
 }
 
-/// Chooses the broker name to which a message with this deduplication id is always sent, so that a repeat reaches the
+/// Chooses the broker set to which a message with this deduplication id is always sent, so that a repeat reaches the
 /// broker that has the first copy. With rendezvous hashing, adding or removing a broker moves only its own share of the
 /// ids.
 pub fn home_set<'n>(id: &str, broker_names: impl IntoIterator<Item = &'n str>) -> Option<&'n str> {

@@ -1,9 +1,9 @@
 //! Numbering of the master epochs of a broker set.
 //!
-//! An epoch normally gets the previous number plus 1. An operator can also install a master that may lack messages, by
-//! a manual promotion or by a forced or unclean election. The number then jumps to the start of the next *generation*,
-//! a fixed-size range of epoch numbers. A broker can therefore see from the epochs alone whether an operator has
-//! accepted a loss of messages.
+//! An epoch normally gets the previous number plus 1. An operator can also install a master that may lack messages: by
+//! promoting it manually, by forcing an election, or by allowing the election of a slave that is not in sync. The
+//! number then jumps to the start of the next *generation*, a fixed-size range of epoch numbers. A broker can therefore
+//! see from the epochs alone whether an operator has accepted a loss of messages.
 
 /// A generation begins at a multiple of this number. A replaced master that is unaware of its successor still adds 1 to
 /// its own epoch at each restart. This number is large so that those epochs stay below the successor's.

@@ -28,7 +28,7 @@ pub const CLIENT_FIELD: &str = "client";
 /// In `INTRODUCE_CLIENT`: the gateway has verified a certificate of the client.
 pub const CERTIFIED_FIELD: &str = "certified";
 
-/// In a request that a slave forwards: the IP address of its client.
+/// In a request that a slave forwards: the IP address of the client that sent it.
 pub const CLIENT_ADDRESS_FIELD: &str = "clientAddress";
 
 /// Beside the client's address in a forwarded request: the IP address of the gateway through which that client has
@@ -37,15 +37,16 @@ pub const CLIENT_GATEWAY_FIELD: &str = "clientGateway";
 
 /// In a broker's registration, and in its answer to a filter server's registration: the broker admits any client.
 ///
-/// A name server or filter server without access control may be relying on a firewall, which a gateway bypasses. So it
-/// serves a gateway's clients only if this field shows that the broker is open to everybody too.
+/// A name server or filter server without access control may be relying on a firewall, which a gateway bypasses. So
+/// such a server accepts a gateway's clients only if this field shows that the broker has no access control either.
 pub const OPEN_ACCESS_FIELD: &str = "admitsAnybody";
 
 /// The configuration key for the address that a broker set advertises, and the registration field that carries it.
 pub const ACCESS_ADDRESS: &str = "remotingAccessAddr";
 
-/// Why the gateways of the set `other` would give classic clients no route that includes `set`, if so. The addresses
-/// are the advertised ones. If `other` has none, it has no such clients.
+/// Checks that `set` advertises an address of its own, and returns an error message if not. Without one, the classic
+/// clients that use the gateways of the set `other` would get no route for a topic with queues at `set`. If `other`
+/// advertises no address, it has no such clients, and there is no conflict.
 pub fn address_conflict(
     set: &str,
     address: Option<&str>,
@@ -140,7 +141,7 @@ body! {
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct Topology: Standard {
-        /// Whether this name server is partitioned from the others, which may know newer masters.
+        /// Whether this name server is cut off from the other name servers. They may then know newer masters.
         is_in_doubt: bool = "inDoubt";
         /// All sets by name, including those that are down.
         sets: BTreeMap<String, SetTopology> = "sets";

@@ -10,12 +10,12 @@ use crate::header::TROUBLE;
 
 /// The field of an answer, or the key in a broker's runtime table, that has a [`ProblemList`].
 pub const PROBLEMS: &str = "problems";
-/// The runtime table key that marks a master which acknowledges sends even without a slave. Tools cannot infer that
-/// from `brokerRole`, which is `SYNC_MASTER` for an elected master in either case.
+/// The runtime table key that is present if a master acknowledges sends even without a slave. Tools cannot infer that
+/// from `brokerRole`, which is always `SYNC_MASTER` for an elected master.
 pub const NEEDS_NO_SLAVE: &str = "needsNoSlave";
 /// The runtime table key that marks a node without peers.
 pub const IS_LONE_NODE: &str = "isLoneNode";
-/// This runtime table key is present if a power cut or damage may have taken acknowledged messages from the log.
+/// This runtime table key is present if a power cut or damage may have destroyed acknowledged messages in the log.
 pub const LOG_IN_DOUBT: &str = "commitLogInDoubt";
 /// The runtime table key with the typical duration of a broker's recent fsyncs, in microseconds.
 pub const SYNC_MICROS: &str = "syncMicros";
@@ -71,8 +71,8 @@ wire_enum! {
     pub enum Impact {
         /// The server should get no requests.
         NotReady = "not-ready",
-        /// Some functions are unavailable. The server counts as ready, because it serves the rest or only waits for
-        /// other servers.
+        /// Some functions are unavailable. The server counts as ready, because it provides the other functions, or is
+        /// only waiting for other servers.
         #[default]
         Degraded = "degraded",
         /// The server is fully functional, but something puts messages or secrets at risk.

@@ -39,9 +39,10 @@ body! {
         flow: Option<Flow> = "flow";
         /// Whether the group has a deployed filter, which may yet drop some of the counted messages.
         has_deployed_filter: bool = "hasDeployedFilter";
-        /// The time for which this master has seen the group neither connected, consuming nor being moved.
+        /// How long the group has been idle, as seen by this master: without members, consumption or a move of its
+        /// offsets.
         idle_ms: Option<i64> = "idleMillis";
-        /// Whether the group is offline, and its last members no longer subscribed to this topic.
+        /// Whether the group is offline, and its most recent members did not subscribe to this topic.
         is_unsubscribed: bool = "isUnsubscribed";
         /// The number of unconsumed messages, including those delivered but not yet acknowledged.
         messages: i64 = "messages";

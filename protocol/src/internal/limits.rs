@@ -8,7 +8,7 @@ use crate::{name, perm};
 /// them.
 pub const MAX_QUEUES: i32 = 16_384;
 /// The maximum size of a group's settings as JSON. A request with a list of groups may be very large. Without this
-/// limit it could store a single group that the broker cannot read back from its journal.
+/// limit, one group in it could be too large for the broker to read back from its journal.
 const MAX_GROUP_LEN: usize = 32 * 1024;
 
 #[derive(Debug, thiserror::Error)]

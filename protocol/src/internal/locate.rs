@@ -84,8 +84,8 @@ body! {
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct GroupState: Standard {
-        /// The name of a deployed filter that holds up the group at or before this message. The tool fills this in,
-        /// since brokers do not store the results of filters.
+        /// The name of a deployed filter that holds up the group at or before this message. The admin tool fills this
+        /// in, since brokers do not store the results of filters.
         blocking_filter: Option<String> = "blockingFilter";
         group: String = "group";
         /// Whether a deployed filter is attached to the group. `state` does not reflect whether that filter drops the
@@ -149,8 +149,8 @@ body! {
 pub fn original_message_key(topic: &str, record: &MessageView) -> String {
     // Strip the namespace, because an orderly Java consumer omits it when it records the original topic in a retry.
     let topic = name::without_any_namespace(topic);
-    // Prefer the id that the producer assigned. Without one, use the id that the broker gave the original, which its
-    // copies carry as a property.
+    // Prefer the id that the producer assigned. Without one, use the original's offset id. Copies carry that id in a
+    // property.
     let first_id = record.properties().get(property::ORIGIN_MESSAGE_ID);
     match record.unique_key().or(first_id) {
         Some(id) => format!("{topic}#{id}"),

@@ -15,17 +15,17 @@ pub const UNHEALTHY_MEMBERS_FIELD: &str = "verdict";
 pub const HUNG_AFTER_MS: i64 = 3_000;
 
 body! {
-    /// The durations of the commit log's most recent fsyncs. Median and minimum cover a few seconds, not counting idle
-    /// ones. The two waits cover half a minute.
+    /// The durations of the commit log's most recent fsyncs. Median and minimum cover the last few seconds that had
+    /// fsyncs. `wait_us` and `recurring_wait_us` cover half a minute.
     #[derive(Copy, Eq)]
     #[non_exhaustive]
     pub struct SyncTimes: Standard {
         median_us: i64 = "medianMicros";
         min_us: i64 = "minMicros";
-        /// The part of `wait_us` that comes again and again, and has not stopped, µs.
+        /// Like `wait_us`, but counting only slowness that recurs and has not ended, µs.
         recurring_wait_us: i64 = "recurringWaitMicros";
-        /// How long the fsync took that was running at a random moment, on average, µs. A long fsync holds up more
-        /// sends than a short one, and weighs more here. `None` from earlier releases.
+        /// The time average of the duration of whichever fsync is running, µs. A long fsync thus weighs more than a
+        /// short one, as it holds up more sends. Earlier releases send `None`.
         wait_us: Option<i64> = "waitMicros";
     }
 }
@@ -48,7 +48,7 @@ impl SyncTimes {
         }
     }
 
-    /// The times without the signs of a slow disk that stay within `limit_us`.
+    /// Sets the two signs of a slow disk, `min_us` and `recurring_wait_us`, to 0 if they are within `limit_us`.
     #[must_use]
     pub fn tolerating(self, limit_us: i64) -> Self {
         let if_beyond = |us| if us > limit_us { us } else { 0 };
@@ -66,8 +66,8 @@ body! {
     #[derive(Copy, Eq)]
     #[non_exhaustive]
     pub struct HealthSample: Standard {
-        /// Whether the member is a master that is cut off from its slaves: it needs one, but none currently grants it a
-        /// lease.
+        /// Whether the member is a master that is cut off from its slaves: it needs a slave in order to acknowledge
+        /// sends, but none has recently confirmed it as master.
         is_isolated: bool = "isolated";
         /// The member's `minInSyncReplicas`: with fewer members in sync, it acknowledges nothing as master.
         min_in_sync: i64 = "minInSync";
@@ -92,7 +92,7 @@ impl HealthSample {
 
 body! {
     /// The members of a set that the name servers consider unhealthy, by `brokerId`. Hung disks are not listed, because
-    /// a member detects those itself.
+    /// each member detects its own.
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct UnhealthyMembers: Standard {

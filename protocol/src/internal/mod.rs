@@ -46,7 +46,8 @@ pub const PROBE_FIELD: &str = "probe";
 /// offset is damaged. The broker then checks that record.
 pub const DAMAGED_FIELD: &str = "damaged";
 
-/// In the answer to `BEGIN_BACKUP`: the end of the range is not confirmed, so a failover may remove it.
+/// In the answer to `BEGIN_BACKUP`: the last part of the returned log range is not confirmed, so a failover may remove
+/// it.
 pub const UNCONFIRMED_FIELD: &str = "unconfirmed";
 
 /// In a `READ_LOG` request: reports that a backup has succeeded. The broker exports the time of this report as a
@@ -65,15 +66,15 @@ pub const LOST_MESSAGES: &str = "lostMessages.";
 /// which its most recent members did not subscribe.
 pub const WITHOUT_DROPPED_FIELD: &str = "withoutDroppedTopics";
 
-/// In `UPDATE_CONSUMER_OFFSET`: an operator moves the group, and its consumers have to follow.
+/// In `UPDATE_CONSUMER_OFFSET`: an operator has chosen this offset, and the group's consumers must continue from it.
 pub const SEEK_FIELD: &str = "seek";
 
-/// In `UPDATE_CONSUMER_OFFSET`: the offset is a consumer's, which may be outdated, and not one that an operator has
-/// chosen.
+/// In `UPDATE_CONSUMER_OFFSET`: the offset comes from a consumer, not from an operator, so it may be outdated.
 pub const BY_CONSUMER_FIELD: &str = "byConsumer";
 
-/// In `QUERY_CONSUMER_OFFSET` from another broker set: the group has started there with the messages of the last so
-/// many milliseconds. If it is new here too, it gets the same start. An age does not depend on the two clocks agreeing.
+/// In `QUERY_CONSUMER_OFFSET` from another broker set: a new group has started at that set, with the messages stored
+/// since this many milliseconds ago. If the group is new at the receiving set too, it starts at the same time there.
+/// The value is an age, not a time, so that the two clocks need not agree.
 pub const STARTED_MS_AGO_FIELD: &str = "startedMillisAgo";
 
 /// In a request for the members of a group: asks the broker to compare the members' subscriptions to this topic,

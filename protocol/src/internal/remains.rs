@@ -56,12 +56,12 @@ body! {
         group: Option<String> = "group";
         /// Whether a connected member of that group reads the topic.
         has_members: bool = "hasMembers";
-        /// Whether `count` may be incomplete, because the archive or a message store that the broker set used earlier
-        /// may hold messages that the answering broker does not know.
+        /// Whether `count` may be incomplete, because there may be messages that the answering broker does not know: in
+        /// the archive, or in a store that the broker set used earlier.
         is_count_unknown: bool = "isCountUnknown";
         kind: RemainsKind = "kind";
-        /// The topic. `None` if the broker counted messages that await delivery without reading their records, or if
-        /// the entry stands for unknown messages in the archive.
+        /// The topic. `None` if the broker has counted waiting messages without reading their records, or if the entry
+        /// stands for unknown messages in the archive.
         topic: Option<String> = "topic";
     }
 }

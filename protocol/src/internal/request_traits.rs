@@ -23,8 +23,8 @@ pub enum Trait {
     /// A proxy may make the request on behalf of a gRPC client, and pass on that client's signature. Such a signature
     /// does not cover the request's content, so brokers accept it only for these codes.
     ForSdks,
-    /// A slave that forwards requests to its master passes this one on without parsing it. Sends lack this trait
-    /// because they are forwarded separately, after their quotas are checked.
+    /// If a slave forwards requests to its master, it passes such a request on without parsing it. Sends lack this
+    /// trait because they are forwarded separately, after their quotas are checked.
     Forwarded,
     /// The request removes messages, so later sends must not be processed before it. Otherwise deduplication could drop
     /// such a send as the duplicate of a message that this request then removes.
@@ -81,7 +81,7 @@ impl Trait {
     }
 }
 
-/// The full code of a request. A binary header has only 16 bits for the code, to which the Java client truncates larger
+/// The full code of a request. A binary header has only 16 bits for the code, so the Java client truncates larger
 /// codes.
 pub fn untruncated_code(request: &Command) -> i32 {
     let large_codes = [

@@ -1,30 +1,31 @@
-//! `FOLLOW_LOG`, with which a standby asks its master what is new.
+//! `FOLLOW_LOG`, with which a standby asks the master at the first site how far its log has grown.
 
 use crate::body::body;
 
-/// What clients and operators learn of a fence.
+/// The message that tells clients and operators that the site is fenced.
 pub const FENCED: &str = "this site is fenced, because another one takes over: connect to that one. If none has, \
     `mqadmin cluster fence --undo` opens this one";
 
-/// The field of the answer that has the [`LogRange`]. The answer's body is the compressed queue list, as for
-/// `BEGIN_BACKUP`, but only if the log's start or the deletions are newer than the standby's.
+/// The field of the answer that has the [`LogRange`]. The answer's body is the compressed list of the store's queues,
+/// as for `BEGIN_BACKUP`. It is sent only if the log's start has moved or a topic was deleted since the standby's last
+/// list.
 pub const RANGE_FIELD: &str = "range";
 
 body! {
-    /// The body of the request: what the standby has.
+    /// The body of the request: the state of the standby's copy.
     #[non_exhaustive]
     pub struct StandbyReport: Standard {
         /// The value of [`LogRange::deletions`] that came with its newest queue list.
         deletions: i64 = "deletions";
         /// The log offset at which its copy begins. `None` without a copy.
         first: Option<i64> = "first";
-        /// The last [`LogRange::time`] whose whole range it has synced.
+        /// The [`LogRange::time`] of the newest range that the standby has completely synced to its disk.
         time: Option<i64> = "time";
     }
 }
 
 body! {
-    /// What the master has.
+    /// The state of the master's log.
     #[non_exhaustive]
     pub struct LogRange: Standard {
         /// The id of the cluster's catalog, which tells one site from another.
@@ -45,7 +46,7 @@ body! {
         is_fenced: bool = "isFenced";
         /// `brokerName`.
         set: String = "set";
-        /// The master's clock, in ms since 1970. All that it had acknowledged by then lies below `end`.
+        /// The master's clock, in ms since 1970. Every message that it had acknowledged by then lies below `end`.
         time: i64 = "time";
         /// Changes whenever the users do. `None` if the set has none.
         users: Option<String> = "users";

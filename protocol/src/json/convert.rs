@@ -9,8 +9,8 @@ use super::{encode, reader};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub trait FromValue: Sized {
-    /// Returns `Ok(None)` where Java reads null: for `null`, an unresolved reference, an empty string instead of a
-    /// number, and an unknown name of an enum.
+    /// Returns `Ok(None)` where Java reads null: for `null`, an unresolved reference, an empty string where a number is
+    /// expected, and an unknown enum variant.
     fn from_value(value: &Value<'_>) -> Result<Option<Self>, BodyError>;
 }
 

@@ -1,8 +1,9 @@
 //! Replaces `{"$ref":"$.path"}` with the value at that path (`RemotingSerializable` of RocketMQ 4.9.8).
 //!
 //! Java's fastjson writes a reference if an object occurs twice; it always points to the earlier occurrence. A
-//! reference remains a [`Value::Reference`] if it is circular (as are `$`, the root, `..`, the parent, and `@`, the
-//! object itself), if its target does not exist, or if copying the target would exceed the limits.
+//! reference stays an unresolved [`Value::Reference`] if its target does not exist, if copying the target would exceed
+//! the limits, or if it is circular. References to the root (`$`), the parent (`..`) and the object itself (`@`) are
+//! always circular.
 
 use super::reader::Limits;
 use super::value::Value;
@@ -36,7 +37,8 @@ pub(super) fn resolve(root: &mut Value<'_>, limits: Limits) {
     }
 }
 
-/// Collects the positions of all references, each as the indices in arrays and objects from the root on.
+/// Collects the positions of all references. A position lists the index of the child to take at each level, starting at
+/// the root.
 fn find_references(value: &Value<'_>, position: &mut Vec<usize>, positions: &mut Vec<Vec<usize>>) {
     let children: &mut dyn Iterator<Item = &Value<'_>> = match value {
         Value::Reference(_) if positions.len() < MAX_REFERENCES => {

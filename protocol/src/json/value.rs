@@ -80,8 +80,8 @@ impl<'v, 'a> Members<'v, 'a> {
         self.0.iter().map(|(key, value)| (key, value))
     }
 
-    /// Finds the member with one of these names. An exact match comes first, in the order of `names`, then one that
-    /// differs only in case, `_` and `-`. If several members have the same name, the last one counts.
+    /// Finds the member with one of these names. First tries each name exactly, in the order of `names`. Then tries
+    /// them again, ignoring case, `_` and `-`. If several members have the same name, the last one counts.
     pub fn get(&self, names: &[&str]) -> Option<&'v Value<'a>> {
         let exact = |name: &str| {
             self.0

@@ -6,11 +6,11 @@ use super::convert::{ToJson, WriteKey};
 /// How keys that are not strings, and characters outside of ASCII, are written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Flavour {
-    /// Valid JSON in plain ASCII. Number keys are quoted, an object as a key is written as a string with its JSON
-    /// text, other characters as `\uXXXX`. Every Java client can read it. Go clients cannot read tables with object
-    /// keys in this form.
+    /// Valid JSON in plain ASCII. Number keys are quoted, an object as a key is written as a string with its JSON text,
+    /// and non-ASCII characters are written as `\uXXXX`. Every Java client can read it. Go clients cannot read tables
+    /// with object keys in this form.
     Standard,
-    /// What the Java library writes by default: number keys without quotes, objects as keys, and other characters
+    /// What the Java library writes by default: number keys without quotes, objects as keys, and non-ASCII characters
     /// unescaped.
     Fastjson,
 }

@@ -30,8 +30,8 @@ pub enum Verdict<'a> {
     Damaged {
         /// Bytes of the record.
         size: usize,
-        /// The record, if its fields can still be used. `None` if the topic or a port is invalid, or if the seal fails
-        /// although the body is intact, so that any other field may be wrong.
+        /// The record, if its fields can still be used. `None` if the topic or a port is invalid. Also `None` if the
+        /// seal fails although the body is intact, because any other field may then be wrong.
         record: Option<RecordRef<'a>>,
         /// The first fault found.
         damage: Damage,
@@ -66,8 +66,8 @@ pub enum Damage {
     Properties(Soundness),
 }
 
-// A seal mismatch is encoded as `BodyCrc` with two equal numbers. A new variant would break programs that match this
-// enum exhaustively.
+// A seal mismatch is encoded as `BodyCrc` with two equal numbers, because a new variant would break programs that match
+// this enum exhaustively.
 impl Damage {
     fn broken_seal(record: &RecordRef<'_>) -> Self {
         Self::BodyCrc {

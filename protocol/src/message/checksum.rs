@@ -27,14 +27,16 @@ const FIXED_LEN: usize = SEAL_LEN - DIGITS;
 /// skip them as empty pairs.
 ///
 /// When mini-MQ up to 0.1.4 delivers or abandons such a message, it copies the properties byte for byte, so the stale
-/// seal would make the copy look damaged. The marker shows that the seal was computed for the deferred original. It has
-/// three separators because ordinary records have one, and a single flipped bit could turn that into two.
+/// seal would make the copy look damaged. The marker shows that the seal was computed for the deferred original. Two
+/// separators would not be enough: ordinary records have one, and a single flipped bit could make the byte before it a
+/// second.
 const DEFERRED_MARKER: [u8; 3] = [PAIR_SEPARATOR; 3];
 /// Room that a deferred message must have left after its seal. When mini-MQ 0.1.4 moves such a message to the end of
 /// the log, it appends a property. Without room for that property, the stale seal would stay last and look damaged.
 const DEFERRED_RESERVE: usize = 32;
 
-/// Up to this length, hashing a body again is faster than combining its hash with that of the head.
+/// Up to this length, hashing a body again is faster than combining its known hash with the hash of the bytes before
+/// it.
 const MAX_REHASHED_BODY: usize = 4096;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,8 +48,8 @@ pub(super) enum ChecksumStatus {
 }
 
 impl ChecksumStatus {
-    /// No flag says whether a record has a seal, and the seal itself may be damaged, so it is recognised by how closely
-    /// the last 20 bytes resemble one.
+    /// No flag says whether a record has a seal, and the seal itself may be damaged. So the last 20 bytes count as a
+    /// seal if they resemble one closely enough.
     pub(super) fn of(record: &RecordRef<'_>) -> Self {
         let Some((before, found)) = record.stored_properties().split_last_chunk() else {
             return Self::Absent;
@@ -60,8 +62,8 @@ impl ChecksumStatus {
         }
         let covered = record.raw().get(..record.size() - SEAL_LEN);
         let expected = encode_seal(crc32fast::hash(covered.unwrap_or_default()));
-        // The seal is stale if it was written for a deferred message, but this record is a copy of it: one delivered to
-        // its real topic, or one in the topic of abandoned transactions.
+        // The seal is stale if it was written for a deferred message, and this record is a copy of that message. Such a
+        // copy is in the message's real topic, or in the topic of abandoned transactions.
         let is_stale = || {
             before.ends_with(&DEFERRED_MARKER)
                 && (record.properties().get(name::REAL_TOPIC) == Some(record.topic())
@@ -115,8 +117,8 @@ fn encode_seal(crc: u32) -> [u8; SEAL_LEN] {
 }
 
 impl RecordFields<'_> {
-    /// How many bytes a seal and its separators add. 0 if the properties, or a record of `max_len` bytes, have no room
-    /// for them.
+    /// How many bytes a seal and its separators add. 0 if they would make the properties too long, or the record longer
+    /// than `max_len`.
     #[must_use]
     pub fn seal_len(&self, max_len: usize) -> usize {
         // Deferred messages get `DEFERRED_MARKER` before the seal. Others get one separator, unless their properties

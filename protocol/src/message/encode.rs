@@ -41,7 +41,8 @@ pub struct RecordFields<'a> {
     /// Body as it is to be stored.
     pub body: &'a [u8],
     pub properties: &'a [u8],
-    /// Properties to append, with one separator in between: those of a batch's request, or the broker's own.
+    /// Properties to append to `properties`, after one separator. They come from the header of a batch send, or from
+    /// the broker itself.
     pub appended_properties: &'a [u8],
 }
 
@@ -53,7 +54,7 @@ pub enum EncodeError {
         /// Its length in bytes.
         len: usize,
     },
-    /// Both texts of properties together are too long for their length field.
+    /// `properties` and `appended_properties` together are too long for their length field.
     #[error("the properties have {len} bytes, the most is {MAX_PROPERTIES_LEN}")]
     PropertiesTooLong {
         /// Their length in bytes, joined.

@@ -137,15 +137,15 @@ pub enum MessageError {
          were expected"
     )]
     Size {
-        /// What the record says.
+        /// The size that the record states.
         size: i32,
-        /// Bytes there are.
+        /// The number of bytes available.
         available: usize,
     },
     /// The lengths of body, topic and properties do not add up to the record's size.
     #[error("the message says it has {size} bytes, but its {part} does not fit that")]
     Lengths {
-        /// What the record says.
+        /// The size that the record states.
         size: usize,
         /// The field that does not fit.
         part: &'static str,

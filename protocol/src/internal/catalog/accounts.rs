@@ -9,7 +9,7 @@ use super::setting::setting;
 
 setting! {
     /// A user of ACL 2.0, the access control of RocketMQ 5.x. The entry holds a password, so it must never be written
-    /// to a broker's journal (its replicated log of metadata changes).
+    /// to a broker's journal.
     pub struct UserEntry: User {
         /// Whether the user's requests are refused.
         is_disabled: bool = "disabled";
@@ -31,8 +31,8 @@ setting! {
 }
 
 setting! {
-    /// The accounts with which the brokers of one broker set (a master and its slaves) sign their requests. No other
-    /// set may change these accounts, because that would stop this set's replication.
+    /// The accounts with which the brokers of one broker set sign their requests. No other set may change these
+    /// accounts, because that would stop this set's replication.
     pub struct Signers: Signers {
         accounts: BTreeSet<String> = "accounts";
     }

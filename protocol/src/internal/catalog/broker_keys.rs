@@ -12,8 +12,8 @@ pub const CLUSTER_FIELD: &str = "catalogKeys";
 /// field too.
 pub const ORIGINS_FIELD: &str = "keyOrigins";
 
-/// The broker keys that the catalog may hold. They follow from the broker's declarations of its keys, and a test of the
-/// broker keeps this copy equal, so that `mqadmin` need not depend on the broker.
+/// The broker keys that the catalog may hold. The list is copied from the broker's declarations, so that `mqadmin` need
+/// not depend on the broker. A test in the broker checks that the copy is up to date.
 pub const CLUSTER_KEYS: &[&str] = &[
     "accessMessageInMemoryMaxRatio",
     "archiveDelayMillis",
@@ -113,7 +113,7 @@ body! {
         /// Keys that were changed at run time, but will lose that change when the broker restarts. Each value names the
         /// source that wins at startup, such as the command line.
         overridden_at_start: BTreeMap<String, String> = "overriddenAtStart";
-        /// For the keys whose values come from the catalog, the values that the broker would use without it.
+        /// For each key whose value comes from the catalog, the value that the broker would use otherwise.
         own_values: BTreeMap<String, String> = "ownValues";
     }
 }

@@ -8,7 +8,8 @@ use super::map::{
 };
 use super::setting::{Kind, Setting};
 
-/// The room that each proposal of a split change may give to the change's preconditions.
+/// If a change is split into several proposals, its preconditions are repeated in each, provided that they fit in this
+/// many bytes.
 const MAX_REPEATED_CONDITION_BYTES: usize = MAX_COMMAND_BYTES / 4;
 
 /// All entries of one version of a catalog.
@@ -60,8 +61,9 @@ impl Content {
     /// Builds the proposals for `edits`: none if they change nothing, and more than one only if they exceed the size
     /// limit.
     ///
-    /// Each proposal has all preconditions, unless they take more than a quarter of it or one large entry leaves them
-    /// no room. Too many preconditions are spread over the proposals like the other edits.
+    /// Normally each proposal repeats all preconditions. If they would take more than a quarter of its size limit, they
+    /// are spread over the proposals like the other edits. They are also left out of a proposal if one large entry
+    /// leaves no room for them.
     pub fn proposals(&self, edits: Edits) -> Vec<Proposal> {
         let is_unchanged = |key: &String, value: &Option<Opaque>| {
             self.entries.get(key).map(|entry| &entry.value) == value.as_ref()
@@ -81,7 +83,7 @@ impl Content {
         }
         let repeated_bytes = repeated.bytes();
         let mut proposals: Vec<Proposal> = Vec::new();
-        // The bytes left in the last proposal. 0 makes the first edit start one.
+        // The bytes left in the last proposal. It starts at 0, so that the first edit starts a proposal.
         let mut room = 0;
         for (key, value) in edits.values {
             if repeated.expect.contains_key(&key) {

@@ -26,7 +26,7 @@ wire_enum! {
 
 setting! {
     pub struct SetEntry: Set {
-        /// Whether a standby copies the set, so that its absence is a problem.
+        /// Whether the set has a standby. If so, a missing standby is reported as a problem.
         has_standby: bool = "hasStandby";
         /// Whether the set refuses new messages.
         sealed: bool = "sealed";
@@ -163,7 +163,7 @@ wire_enum! {
         Switched = "switched",
         /// Sends are paused, and the topic gets its old placements back.
         Aborting = "aborting",
-        /// Sends go on. The read counts are lowered once those queues are consumed.
+        /// Sends go on. The read counts are lowered once the removed queues have been consumed.
         Shrinking = "shrinking",
     }
 }
@@ -171,7 +171,7 @@ wire_enum! {
 setting! {
     /// A change of a topic's placements that is in progress.
     pub struct Resize {
-        /// The set that this resize drains or resumes, if any.
+        /// The set that is being drained or resumed, if that is the purpose of this resize.
         for_set: Option<String> = "forSet";
         /// The placements before the resize.
         from: Placements = "from";
@@ -190,8 +190,8 @@ setting! {
         /// The sets that have deleted only their own copy of the topic since this entry was last changed. Unlike a
         /// cluster-wide deletion, that leaves no tombstone.
         deleted_at: BTreeSet<String> = "deletedAt";
-        /// The sets whose placement was taken away; they keep their messages. A set that has the topic locally adds
-        /// itself to `sets`, unless it is listed here.
+        /// The sets that were removed from the topic; they keep their messages. Normally a set that has the topic
+        /// locally adds itself to `sets`, but a set listed here does not.
         left: BTreeSet<String> = "left";
         /// Whether `topicFilterType` is `MULTI_TAG`.
         multi_tag: bool = "multiTag";
@@ -225,7 +225,7 @@ impl TopicEntry {
         self.sets.insert(set.to_owned(), placement);
     }
 
-    /// Takes a set's placement away, which deletes no messages.
+    /// Removes a set from the topic, without deleting any messages.
     pub fn leave(&mut self, set: &str) {
         if self.sets.remove(set).is_some() {
             self.left.insert(set.to_owned());
@@ -234,7 +234,7 @@ impl TopicEntry {
 }
 
 setting! {
-    /// A tombstone: records that a topic was deleted at all sets, at the revision of this entry.
+    /// A tombstone: the topic was deleted at all sets. The entry's revision says when.
     pub struct Mark: Mark {
         /// When, in ms since 1970.
         at_ms: i64 = "at";
@@ -277,8 +277,8 @@ impl ToJson for ConsumeMode {
 }
 
 setting! {
-    /// A consumer group. The field `other`, which `setting!` adds for undeclared JSON fields, holds the settings of its
-    /// subscription group configuration that differ from the defaults.
+    /// A consumer group. Its settings (`SubscriptionGroupConfig`) are kept in `other`, the field that `setting!` adds
+    /// for undeclared JSON fields. Only settings that differ from the defaults are stored.
     pub struct GroupEntry: Group {
         /// Its consume modes, by topic.
         modes: BTreeMap<String, ConsumeMode> = "modes";

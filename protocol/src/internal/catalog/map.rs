@@ -127,7 +127,7 @@ body! {
     #[non_exhaustive]
     pub struct Entry: Standard {
         key: String = "k";
-        /// The revision of the catalog that last set it.
+        /// The revision at which this entry was last set.
         revision: i64 = "r";
         value: Opaque = "v";
     }
@@ -203,8 +203,8 @@ body! {
         checks_access: bool = "checksAccess";
         /// The entries that were set after [`Read::known`], in the order of their keys.
         entries: Vec<Entry> = "entries";
-        /// If true, `entries` is the whole catalog rather than a delta. The leader may choose that whenever `version`
-        /// differs from the reader's.
+        /// If true, `entries` is the whole catalog rather than a delta. The leader may send the whole catalog whenever
+        /// `version` differs from the reader's.
         is_whole: bool = "isWhole";
         /// The keys that were removed after [`Read::known`].
         removed: Vec<String> = "removed";
@@ -268,7 +268,7 @@ wire_enum! {
         Begin = "begin",
         /// Adds entries to the draft.
         Add = "add",
-        /// Makes the draft the cluster's catalog. No reader sees it before.
+        /// Makes the draft the cluster's catalog. Readers never see an unpublished draft.
         Publish = "publish",
     }
 }
@@ -281,7 +281,7 @@ body! {
         /// The entries of a [`Step::Add`]. They keep their revisions, except that [`ABSENT`] is replaced by the
         /// revision of `version`.
         entries: Vec<Entry> = "entries";
-        /// The catalog that the cluster must still have, or `None` if it must have none.
+        /// A precondition: the cluster's current catalog must be this one, or with `None`, there must be none.
         replaces: Option<Version> = "replaces";
         step: Option<Step> = "step";
         /// The id and first revision of the new catalog.
@@ -307,7 +307,7 @@ body! {
     #[non_exhaustive]
     pub struct Follower: Standard {
         progress: Progress = "progress";
-        /// The time since that report.
+        /// The time since the set last reported its `progress`.
         silent_ms: i64 = "silentMillis";
     }
 }
@@ -351,11 +351,11 @@ wire_enum! {
         Busy = "busy",
         /// The account is no admin at the name servers.
         Denied = "denied",
-        /// Brokers check access, and a name server does not.
+        /// The brokers use access control, but a name server does not.
         Unprotected = "unprotected",
         /// A member of the Raft group does not answer, or runs an earlier release.
         MemberNotReady = "memberNotReady",
-        /// The name servers have no catalog with this id, or an older one than a broker set has.
+        /// The name servers have no catalog with this id, or their copy is older than a broker set's.
         Lost = "lost",
         /// Another change came first.
         Conflict = "conflict",

@@ -2,8 +2,8 @@
 //! the keys and values their format.
 //!
 //! An entry's key is `KIND/NAME`. The catalog's *revision* rises with each change, and each entry has the revision at
-//! which it last changed. The *leader* is that of the name servers' Raft group. A broker *follows* the catalog when it
-//! keeps a local copy and applies the entries.
+//! which it last changed. The *leader* is the name server that currently leads the Raft group. A broker *follows* the
+//! catalog when it keeps a local copy and applies the entries.
 
 pub mod accounts;
 pub mod broker_keys;

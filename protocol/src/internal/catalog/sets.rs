@@ -55,8 +55,8 @@ body! {
         /// The longest topic retention (`reserve.time`), in hours, that the broker can honour. `None` (no limit) if it
         /// archives old messages.
         longest_hours: Option<i64> = "longestHours";
-        /// The catalog entries that the broker has not fully applied: the reason for each, by key, limited to what the
-        /// caller may see. A topic whose tombstone is listed here can be neither read nor written.
+        /// Maps the key of each catalog entry that the broker has not fully applied to the reason. Entries that the
+        /// caller may not see are omitted. A topic whose tombstone is listed here can be neither read nor written.
         pending: BTreeMap<String, String> = "pending";
         /// Whether it serves producers and consumers.
         serves: bool = "serves";
@@ -80,14 +80,14 @@ body! {
         /// this set only.
         own: BTreeMap<String, Opaque> = "own";
         report: MembershipReport = "report";
-        /// The version of the catalog that its users come from.
+        /// The version of the catalog from which the set has taken its users.
         users_version: Option<Version> = "usersVersion";
     }
 }
 
 body! {
-    /// Body of JOIN_CATALOG (31112). Refused as a conflict if the set's settings have changed since the merge, other
-    /// than by auto-creation of topics and groups.
+    /// Body of JOIN_CATALOG (31112). Refused as a conflict if the set's settings have changed since the merge. Topics
+    /// and groups that were created automatically do not count as a change.
     #[non_exhaustive]
     pub struct Join: Standard, large {
         /// The set's settings ([`SetSettings::own`]) that were merged into the catalog.

@@ -42,7 +42,7 @@ impl Kind {
         [self.as_str(), "/", name].concat()
     }
 
-    /// The kind and the name in a key. `None` for a kind of a later release.
+    /// The kind and the name in a key. `None` for a kind that only a later release knows.
     pub fn split(key: &str) -> Option<(Self, &str)> {
         let (kind, name) = key.split_once('/')?;
         Some((Self::from_name(kind)?, name))
@@ -134,7 +134,8 @@ macro_rules! setting {
         #[derive(Clone, Debug, Default, PartialEq)]
         pub struct $name {
             $( $(#[$field_attribute])* pub $field: $type, )*
-            /// The fields that are not declared, such as those of a later release. A change keeps them.
+            /// The fields that are not declared, such as those of a later release. They are preserved when the entry is
+            /// rewritten.
             pub other: $crate::internal::catalog::setting::RawFields,
         }
 

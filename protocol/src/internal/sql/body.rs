@@ -158,8 +158,8 @@ pub(super) fn read_document<'b>(
     let mut spans = scanner.spans;
     let mut fields = Vec::with_capacity(spans.len());
     for (id, node) in paths.nodes.iter().enumerate() {
-        // Discard a value that lies outside its parent's value. This happens if a member name is duplicated: the last
-        // member wins, but the value was found inside an earlier one.
+        // Discard a value that lies outside its parent's value. This happens if an object has the same member name
+        // twice. The last member wins, but this value was found inside an earlier one.
         if !spans[node.parent].contains(&spans[id].start) {
             spans[id] = 0..0;
         }
@@ -211,7 +211,7 @@ impl Scanner<'_> {
             .ok_or(ScanError::Syntax(end))
     }
 
-    /// Scans a value and the whitespace around it, and records its span under `path`. `path` is `None` if the
+    /// Scans a value and the whitespace around it, and records its byte range under `path`. `path` is `None` if the
     /// expression needs neither the value nor anything inside it.
     #[inline(always)]
     fn scan_value(&mut self, at: usize, path: Option<PathId>, depth: usize) -> ScanResult {

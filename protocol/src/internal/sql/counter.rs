@@ -1,8 +1,9 @@
-//! Counts the signs of a mistake in a where expression over a sequence of messages. One sign is a mismatch. The other
-//! is a property or body field that no message has, and that may be misspelt.
+//! Watches a where expression over many messages for two signs that it has a mistake. One is a type mismatch. The other
+//! is a property or body field that no message has, so that its name may be misspelt.
 //!
 //! For each message, the evaluator calls `start_message`, then `record` and `record_field` as it meets values, and then
-//! `finish_message`. `report` returns the likely mistakes so far, and `never_found` the names that may be merely rare.
+//! `finish_message`. `report` returns the likely mistakes so far, and `never_found` returns the missing names that may
+//! be misspelt or just rare.
 
 use super::find::{PropertyLookup, PropertyNames};
 use super::mismatch::{Expected, Mismatch, Subject};
@@ -122,8 +123,8 @@ impl MismatchCounter {
 
     /// Describes each optional property and body field that was never found.
     pub(super) fn never_found(&self, tree: &Tree, names: &PropertyNames) -> Vec<String> {
-        // Leave out a path that is NULL because a value on the way to it has the wrong type, such as an array in place
-        // of an object. `report` covers that.
+        // Leave out a path if one of its ancestors has the wrong type, such as an array in place of an object. `report`
+        // already lists that as a mismatch.
         let has_mistyped_ancestor = |path: PathId| {
             self.counts
                 .iter()

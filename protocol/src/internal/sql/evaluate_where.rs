@@ -42,8 +42,8 @@ pub(super) struct Evaluation<'e, 'm> {
 }
 
 impl Evaluation<'_, '_> {
-    /// Whether the condition is true. Unlike SQL's AND, this stops at an unknown operand, so that `TAGS = 'json' AND …`
-    /// does not parse the body of a message without a tag.
+    /// Whether the condition is true. Unlike in SQL, an AND stops here at an unknown operand, so that
+    /// `TAGS = 'json' AND …` does not parse the body of a message without a tag.
     pub(super) fn is_true(&self, condition: &Expression) -> bool {
         match condition {
             Expression::And(parts) => parts.iter().all(|part| self.is_true(part)),
@@ -298,8 +298,8 @@ impl<'m> Evaluation<'_, 'm> {
         }
     }
 
-    /// The value at `path`, which has no `[*]`. It is either `whole_path`, the path as written in the expression, or
-    /// the part of it before the first `[*]`. `whole_path` is used only to report mismatches.
+    /// The value at `path`, which has no `[*]`. `whole_path` is the path as written in the expression, and is used only
+    /// to report mismatches. If it has a `[*]`, `path` is the part before the first one. Otherwise the two are equal.
     fn field(&self, path: PathId, whole_path: PathId) -> Value<'_> {
         let Some(Document { fields, .. }) = self.document() else {
             return Value::Null;
@@ -391,7 +391,7 @@ impl<'m> Evaluation<'_, 'm> {
 }
 
 impl Evaluation<'_, '_> {
-    /// Records a mismatch for the operand that the expression's author more likely has to change.
+    /// Records a mismatch for one of the two operands: the one that is more likely to be wrong.
     fn record_comparison_mismatch(&self, left: Operand<'_>, right: Operand<'_>) {
         // Prefer to blame a path or property. If that is a tie, prefer an array or object, and then a value that is not
         // a number.

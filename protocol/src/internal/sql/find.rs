@@ -7,7 +7,7 @@ use crate::properties::{NAME_SEPARATOR, PAIR_SEPARATOR};
 use memchr::memchr;
 use memchr::memmem::Finder;
 
-/// The values of the first this many property names are cached while one message is evaluated.
+/// While a message is evaluated, the values of up to this many properties are cached: the first in `PropertyNames`.
 const MAX_CACHED: usize = 8;
 
 #[derive(Debug, Clone)]

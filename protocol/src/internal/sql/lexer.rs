@@ -73,7 +73,7 @@ const FOREIGN_SPELLINGS: [(&str, &str); 8] = [
 pub(super) struct Lexer<'t> {
     pub(super) text: &'t str,
     pub(super) dialect: Dialect,
-    /// The position of the first quoted name in a path that contains a JSON escape such as `\n`. The lexer takes the
+    /// The position of the first quoted member name that contains a JSON escape such as `\n`. The lexer takes the
     /// backslash literally, and the caller may refuse the expression.
     pub(super) escaped_name_at: Option<usize>,
     at: usize,
@@ -178,7 +178,8 @@ impl<'t> Lexer<'t> {
         Ok(pieces.join(&quote.to_string()))
     }
 
-    /// Whether a body path starts here. `$name` is a property, not a path. In a subscription, so is a lone `$`.
+    /// Whether a body path starts here. `$name` is a property, not a path. In a subscription, a lone `$` is a property
+    /// too.
     fn is_at_path(&self) -> bool {
         self.rest()
             .strip_prefix('$')

@@ -60,7 +60,8 @@ pub(super) enum Expected {
     /// A text, as needed by a text search such as `LIKE`.
     Searchable,
     ArgumentOf(Function),
-    /// An object or array. The value is at a prefix of `whole_path`, and `next` is the prefix that is one step longer.
+    /// An object or array, because `whole_path` continues below the value. `next` is the value's path plus the next
+    /// step.
     ParentOf {
         next: PathId,
         whole_path: PathId,

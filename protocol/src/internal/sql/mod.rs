@@ -1,6 +1,7 @@
 //! SQL92 expressions that filter messages, in two dialects with one parser. A [`Selector`] is a consumer's
-//! subscription: it tests message properties as RocketMQ's broker does (`SelectorParser` of RocketMQ 4.9.8). A
-//! [`WhereExpression`] can also test fields of a JSON body, and compares numbers without rounding.
+//! subscription: it tests message properties as RocketMQ's broker does (`SelectorParser` of RocketMQ 4.9.8). A *where
+//! expression* ([`WhereExpression`]) is a filter that an operator attaches to a group, or gives a tool with `--where`.
+//! It can also test fields of a JSON body, and compares numbers without rounding.
 //!
 //! Terms of these modules:
 //! - A *path* names a value in the JSON body, as `$.items[0].price` does. The wildcard `[*]` stands for every element
@@ -79,7 +80,7 @@ impl Selector {
         evaluate::evaluate(&self.root, &lookup)
     }
 
-    /// Whether a message with these properties is delivered: unknown and errors are no match.
+    /// Whether a message with these properties is delivered. An unknown result or an error counts as no match.
     pub fn matches<'p>(&self, lookup: impl Fn(&str) -> Option<&'p str>) -> bool {
         self.evaluate(lookup) == Ok(Some(true))
     }

@@ -1,8 +1,8 @@
 //! Parses numbers exactly like Java's `Integer`, `Long` and `Double.valueOf`, so that SQL subscriptions match the same
 //! messages as in RocketMQ.
 
-/// Java also accepts non-ASCII decimal digits. These are the code points of the zero of each such block in the basic
-/// multilingual plane.
+/// Java also accepts non-ASCII decimal digits. Each script's digits are a block of ten code points. These are the zeros
+/// of those blocks in the basic multilingual plane.
 const UNICODE_ZEROS: [u32; 36] = [
     0x0660, 0x06F0, 0x07C0, 0x0966, 0x09E6, 0x0A66, 0x0AE6, 0x0B66, 0x0BE6, 0x0C66, 0x0CE6, 0x0D66,
     0x0DE6, 0x0E50, 0x0ED0, 0x0F20, 0x1040, 0x1090, 0x17E0, 0x1810, 0x1946, 0x19D0, 0x1A80, 0x1A90,
@@ -138,7 +138,8 @@ fn hex_magnitude(body: &str) -> Option<f64> {
     Some(scale_to_double(significand, sticky, scale))
 }
 
-/// `significand · 2^scale` to the nearest double, ties to even; `sticky` stands for lost non-zero bits below.
+/// Rounds `significand · 2^scale` to the nearest double, ties to even. `sticky` says that non-zero bits below the
+/// significand were dropped.
 fn scale_to_double(significand: u64, sticky: bool, scale: i64) -> f64 {
     if significand == 0 {
         return 0.0;

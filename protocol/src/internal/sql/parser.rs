@@ -201,7 +201,7 @@ impl Expression {
         }
     }
 
-    /// Whether this is a path or a property, whose type only the message decides.
+    /// Whether this is a path or a property, whose type depends on the message.
     pub(super) fn is_reference(&self) -> bool {
         matches!(
             self,
@@ -277,7 +277,7 @@ impl Node {
 pub(super) struct Tree {
     pub(super) root: Expression,
     pub(super) paths: Paths,
-    /// The position of the first quoted name in a path that contains a backslash escape, which is taken literally.
+    /// The position of the first quoted member name that contains a backslash escape. The backslash is taken literally.
     pub(super) escaped_name_at: Option<usize>,
 }
 
@@ -295,7 +295,7 @@ impl Tree {
         names
     }
 
-    /// The text constants against which a path or a property is ordered without a cast.
+    /// The text constants that are compared with a path or property by `<`, `<=`, `>`, `>=` or BETWEEN, without a cast.
     pub(super) fn ordered_texts(&self) -> Vec<String> {
         let mut texts = Vec::new();
         let mut note = |operand: &Expression, bound: &Expression| {
@@ -668,8 +668,8 @@ impl Parser<'_> {
         {
             return Err(self.semantic_error("the lower bound of BETWEEN is above the upper one"));
         }
-        // `value` is copied below, so its depth is limited. The error speaks of a condition, because a numeric operand
-        // is never this deep.
+        // `value` is copied below, so its depth is limited. Only a condition can be this deep, never a number, and the
+        // error text says so.
         if value.depth > MAX_COPIED_DEPTH {
             return Err(self.semantic_error("BETWEEN needs a number on its left, not a condition"));
         }

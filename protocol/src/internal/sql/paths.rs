@@ -1,12 +1,14 @@
-//! The paths of a where expression, merged into a trie so that one pass over a message's body finds them all.
+//! Stores the JSON paths of a where expression, such as `$.order.total` and `$.order.id`, in a trie: a tree in which
+//! they share the node for `$.order`. With it, one pass over a message's body finds the values of all paths.
 
 use std::fmt;
 
+/// One part of a path: `.name`, `[3]` or `[*]`.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Step {
     Member(String),
     Element(usize),
-    /// `[*]`. The single pass does not follow wildcards; they are expanded during evaluation.
+    /// `[*]`. The pass over the body stops at a wildcard. The evaluator later visits the array's elements itself.
     Wildcard,
 }
 
@@ -37,6 +39,7 @@ pub(super) struct PathNode {
     pub(super) parent: PathId,
     /// The step from the parent. `None` for the root.
     pub(super) step: Option<Step>,
+    /// The child for the step `[*]`.
     wildcard: Option<PathId>,
     /// Children by member name. Sorted by length first, which distinguishes most names cheaply.
     members: Vec<(String, PathId)>,

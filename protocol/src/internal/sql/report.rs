@@ -11,7 +11,7 @@ use crate::properties::name::{KEYS, TAGS};
 pub(super) const MAX_KINDS: usize = 16;
 /// Longer paths and hints are truncated, so that the reports for a thousand filters at one broker fit in a frame.
 const MAX_TEXT_BYTES: usize = 240;
-/// Stands for the type of a property that no message has.
+/// The value of `found` for a property that no message has.
 const MISSING: &str = "missing";
 
 body! {

@@ -69,7 +69,8 @@ impl WhereExpression {
         !self.tree.paths.nodes.is_empty()
     }
 
-    /// Warns if the expression orders numbers as texts, and if it orders times as texts.
+    /// Warns if the expression compares with a quoted number or time by `<`, `>` or the like, because that comparison
+    /// uses text order.
     pub fn text_order_warnings(&self) -> Vec<String> {
         let mut texts = self.tree.ordered_texts();
         let numbers = Vec::from_iter(texts.extract_if(.., |text| Decimal::cast(text).is_some()));
@@ -129,8 +130,8 @@ impl WhereExpression {
         counter.report(&self.tree, &self.names)
     }
 
-    /// Describes each body field or optional property of the expression that none of the messages counted in `counter`
-    /// had. Such a name may be misspelt, or merely rare.
+    /// Describes the expression's body fields and optional properties that were missing in every message so far. Such a
+    /// name may be misspelt, or merely rare.
     pub fn never_found(&self, counter: &MismatchCounter) -> Vec<String> {
         counter.never_found(&self.tree, &self.names)
     }
