@@ -63,7 +63,7 @@ impl ArchiveReads {
         Ok(block)
     }
 
-    /// Also updates [`Self::holes`].
+    /// Returns whether `position` is in a hole, and updates [`Self::holes`].
     pub(crate) async fn check_and_record_hole(
         &self,
         topic: &str,
@@ -83,8 +83,8 @@ impl ArchiveReads {
         self.holes.lock().clone()
     }
 
-    /// Skips any recorded losses at `position`, and returns whether the offset reached should be archived but is in no
-    /// segment.
+    /// Skips any recorded losses at `position`. Returns true if the resulting offset should be in the archive, but no
+    /// segment has it.
     async fn is_unrecorded_gap(&self, topic_name: &str, position: Hole) -> io::Result<bool> {
         let entry = self
             .archived
@@ -112,11 +112,11 @@ impl ArchiveReads {
             .is_some())
     }
 
-    /// For a topic with unlocated losses: whether `position` lies in a gap that they cannot explain.
+    /// For a topic with unlocated losses: whether `position` lies in a gap that those losses cannot explain.
     ///
     /// Two facts are known about those losses: their number, and that they lie below the commit log offset `skipped_to`
     /// (0 if it was not recorded). So a gap is a hole if it begins at or after that offset, or has more messages than
-    /// that number.
+    /// were lost.
     async fn exceeds_recorded_losses(
         &self,
         topic: Topic<'_>,

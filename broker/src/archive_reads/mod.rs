@@ -30,7 +30,7 @@ pub(crate) use waits::archive_timeout_error;
 /// How long a request waits for the archive. The read goes on afterwards, and the next attempt finds its result in the
 /// cache.
 pub(crate) const ARCHIVE_READ_TIMEOUT: Duration = Duration::from_secs(5);
-/// Downloaded blocks that spill to disk may use only 1/16 of the free space, which the commit log needs more.
+/// Downloaded blocks that spill to disk may use only 1/16 of the free space, because the commit log has priority.
 const FREE_BYTES_PER_SPILLED_BYTE: u64 = 16;
 
 /// The reading side of a broker's archive. It has no strong reference to the store, because the store owns it.
@@ -137,7 +137,7 @@ impl ArchiveReads {
         })
     }
 
-    /// The segments above a topic's low watermark. Expired segments are left out, so that a damaged one cannot stop
+    /// The segments above a topic's low watermark. Expired segments are left out, so that damage to them cannot stop
     /// readers.
     pub(crate) fn unexpired<'a>(&self, name: &'a str, segments: &'a [Segment]) -> Topic<'a> {
         let low_watermark = self.low_watermarks.log_offset(name);
@@ -229,8 +229,8 @@ impl Archive for ArchiveReads {
     ) -> Result<(), ReadError> {
         let offset = request.offset.get();
         let read = async {
-            // A consumer's read gets read-ahead. The broker's own lookups of a single message, which set `max_bytes` to
-            // 1, do not.
+            // Only a consumer's read gets read-ahead. The broker's own lookups of a single message are recognised by a
+            // `max_bytes` of 1.
             if request.max_bytes > 1 {
                 self.stream_from(request.topic, request.queue_id, offset)
                     .await

@@ -19,15 +19,15 @@ use super::ARCHIVE_READ_TIMEOUT;
 
 /// An eighth of the runtime's blocking pool.
 const MAX_BLOCKED_THREADS: usize = 64;
-/// After a timeout during which the archive answered no read at all, uncached reads fail at once for this long, or
-/// until it answers again.
+/// If the archive has answered no read at all during a timeout, uncached reads fail at once for this long, or until it
+/// answers again.
 const FAIL_FAST_PERIOD: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
 pub(super) struct BlockingReads {
     threads: Semaphore,
-    /// When a wait of at least `ARCHIVE_READ_TIMEOUT` last timed out, and the value of `progress` (see `wait`) at its
-    /// start.
+    /// The time of the last stall, which is a timeout of at least `ARCHIVE_READ_TIMEOUT`, and the value of `progress`
+    /// (see `wait`) when that wait began.
     last_stall: Mutex<Option<(Instant, u64)>>,
 }
 
@@ -74,7 +74,7 @@ impl BlockingReads {
             )));
         };
         may_block(|| block_on(read, timeout)).unwrap_or_else(|| {
-            // The expiry of a shorter timeout does not show that the archive has stalled.
+            // A shorter timeout does not prove that the archive has stalled.
             if timeout >= ARCHIVE_READ_TIMEOUT {
                 *self.last_stall.lock() = Some((Instant::now(), progress_before));
             }

@@ -2,7 +2,7 @@
 //! after a restore from a backup, or after metadata or objects were lost.
 //!
 //! Adoption repairs the segment lists to match the stored objects, and rewrites the marker. A previous owner then finds
-//! a different id there, and becomes read-only. If the marker was not this broker's before, the adoption is a
+//! a different id there, and becomes read-only. If the marker did not have this broker's id before, the adoption is a
 //! *takeover*.
 //!
 //! A list and the objects can differ in three ways:
@@ -54,8 +54,8 @@ impl Archiver {
         if !has_marker && archived_end.is_none() && self.archived.owner().is_none() {
             return Ok(adopted);
         }
-        // The journal has no record of ever owning this archive, and the objects reach beyond this commit log, so
-        // another log has produced them.
+        // The journal does not say that this set has ever owned the archive, and the objects reach beyond this commit
+        // log, so another log has produced them.
         if self.is_list_lost() && archived_end > Some(self.log.end()) {
             return Err(Refusal::error(format!(
                 "{place} has segments of another log. To get their messages, stop this broker and run `mqbroker \
@@ -101,8 +101,8 @@ impl Archiver {
         // overlap listed segments. Then upload again what the commit log still has. Record the rest as lost.
         for (topic, missing_segments) in missing_by_topic {
             if self.is_in_use(&topic) {
-                // A loss of journal data may have erased at which offset each queue starts in the archive. The manifest
-                // still has that.
+                // A loss of journal data may have erased each queue's first archived offset. The manifest still has
+                // those offsets.
                 let cached = self.load_manifest(&mut manifests, &topic).await?;
                 self.find_unknown_starts(&topic, &cached.manifest).await?;
             }
@@ -154,8 +154,8 @@ impl Archiver {
         Ok(id)
     }
 
-    /// Takes over the previous owner's manifest, and its retention time if that is longer. Marks its segments beyond
-    /// this broker's segment list as abandoned, and returns their number.
+    /// Takes over the previous owner's manifest, and its retention time if that is longer. Marks the segments that end
+    /// beyond this broker's segment list as abandoned, and returns their number.
     async fn inherit_manifest(
         self: &Arc<Self>,
         manifests: &mut ManifestCache,
@@ -180,7 +180,7 @@ impl Archiver {
         Ok(abandoned.count() as i64)
     }
 
-    /// Refuses a repair that would lose messages by a mistake in the settings:
+    /// Refuses a repair in two cases, in which a mistake in the settings would lose messages:
     ///
     /// * Irreplaceable segments are missing, and so is the marker. `archiveLocation` may just point to the wrong place.
     /// * Segments were found for a topic without a retention time for the archive, so they would expire at once.

@@ -13,7 +13,7 @@ use crate::state::{Change, LowWatermark};
 use super::{Archiver, HOUR_MS};
 
 impl Archiver {
-    /// The last segment in the run of expired segments at the topic's start. `None` if there is none, or if the low
+    /// The last of the consecutive expired segments at the topic's start. `None` if there is none, or if the low
     /// watermark has already passed it.
     fn last_expired(&self, topic: &str) -> Option<Segment> {
         // Nothing expires while the broker distrusts its wall clock.

@@ -67,8 +67,8 @@ impl Archiver {
         let delay = if failures.is_empty() {
             AUDIT_INTERVAL
         } else {
-            // Probe the storage by reading its owner id. If the whole storage is down, this returns without setting a
-            // backoff, so that the audit runs as soon as the outage ends.
+            // Probe the storage by reading its owner id. If the whole storage is down, `?` returns before a backoff is
+            // set, so that the audit runs as soon as the outage ends.
             self.check_owner().await?;
             (started.elapsed() * BACKOFF_FACTOR).clamp(MIN_BACKOFF, AUDIT_INTERVAL)
         };
@@ -109,8 +109,9 @@ impl Archiver {
         }
     }
 
-    /// Records the topics that this broker does not have, and of which the archive has only a manifest. If such a topic
-    /// was deleted during an outage of the archive, its manifest does not say so yet, and the expiry task updates it.
+    /// Records the topics that have only a manifest in the archive, and do not exist at this broker. If such a topic
+    /// was deleted during an outage of the archive, its manifest does not record the deletion yet, and the expiry task
+    /// updates it.
     ///
     /// A topic that still has segments is left alone: the store may come from a backup taken before the topic was
     /// created.
@@ -122,7 +123,7 @@ impl Archiver {
         }
     }
 
-    /// Adds the stored `objects` that fill gaps to the topic's segment list, and then rebuilds missing or damaged
+    /// Lists those of the stored `objects` that fill gaps in the topic's segment list. Then rebuilds missing or damaged
     /// segments from the commit log (`refill`).
     async fn audit_topic(
         self: &Arc<Self>,

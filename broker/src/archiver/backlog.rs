@@ -37,8 +37,8 @@ impl Archiver {
         dispatched: i64,
     ) -> Result<Option<Backlog>, StoreError> {
         let from = self.unarchived_from(topic);
-        // The earlier count is valid unless the backlog's start has moved, it is a placeholder from `unknown_backlog`,
-        // or the topic was deleted since.
+        // The earlier count is invalid if the backlog's start has moved, if the count is a placeholder from
+        // `unknown_backlog`, or if the topic was deleted since.
         let earlier = earlier.filter(|earlier| {
             earlier.from == from
                 && !earlier.counted.is_empty()
@@ -105,7 +105,7 @@ impl Archiver {
         if cursor.offset() >= archived.end {
             return Ok(cursor);
         }
-        // `peek` moves the cursor past filler entries. Those beyond the archive's end must not be skipped.
+        // `peek` moves the cursor past filler entries. Fillers beyond the archive's end must not be skipped.
         cursor.peek(self.store.reader())?;
         Ok(QueueCursor::new(queue, cursor.offset().min(archived.end)))
     }

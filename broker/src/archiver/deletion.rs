@@ -15,15 +15,15 @@ use crate::state::ArchiveEdit;
 use super::rounds::Job;
 use super::{Archiver, SHORT_TIMEOUT};
 
-/// Delay between retiring a segment and deleting its object, or `archiveDelayMillis` if that is shorter. It lets reads
-/// in flight finish, and the slaves of an `ASYNC_MASTER` learn of the change.
+/// Delay between retiring a segment and deleting its object, or `archiveDelayMillis` if that is shorter. During the
+/// delay, running reads can finish, and the slaves of an `ASYNC_MASTER` can learn of the change.
 const DELETION_DELAY: Duration = Duration::from_secs(60);
 /// Limit for one topic, so that deleting a large topic does not starve the others.
 const MAX_DELETIONS_PER_ROUND: usize = 64;
 
 pub(super) type Deletions = BTreeMap<String, DeletionBatch>;
 
-/// The segments of one topic that were retired when the batch was created, and whose deletion has not been tried yet.
+/// One topic's segments that await a deletion attempt. All were already retired when the batch was created.
 pub(super) struct DeletionBatch {
     segments: Vec<Segment>,
     created_at: Instant,
@@ -87,7 +87,7 @@ impl Archiver {
         let storage = self.storage()?;
         self.check_owner().await?;
         // Keep only segments that are still retired: another broker may have been master since the batch was created,
-        // and changed that.
+        // and listed some of them again.
         segments.retain(|segment| {
             self.archived.with_entry(topic, |entry| {
                 entry.retired.contains_key(&segment.upload_id)

@@ -41,7 +41,7 @@ impl Archiver {
             } else if self.state.lock().last_failure.is_none() {
                 // The order matters. Deleting an object also erases the last trace of its segment from the journal, so
                 // the manifest must record the retirement first. Hence the retired segments are collected before
-                // `expire` saves the manifests, and only those are deleted.
+                // `expire` saves the manifests, and only the collected ones are deleted.
                 self.collect_deletion_batches(&mut deletions);
                 // Cache the manifests of deleted topics too, so that `expire` records the deletion in them.
                 self.load_stray_manifests().await;
@@ -86,9 +86,9 @@ impl Archiver {
         watermark_result
     }
 
-    /// Advances the grace periods of a topic's expired segments, and returns the log offset up to which they are over.
-    /// They count only the time that a master has been running, on a monotonic clock, so downtime and clock jumps
-    /// cannot shorten them.
+    /// Advances the grace periods of a topic's expired segments, and returns the log offset below which all grace
+    /// periods have ended. A grace period counts only the time that a master has been running, on a monotonic clock, so
+    /// downtime and clock jumps cannot shorten it.
     fn advance_grace_periods(&self, topic: &str, cached: &mut CachedManifest) -> i64 {
         let grace = Duration::from_millis(self.config.get().archive.grace_ms as u64);
         let segments = self.archived.segments(topic);
@@ -96,9 +96,9 @@ impl Archiver {
             &segments,
             self.log.tables().low_watermarks.log_offset(topic),
         );
-        // Maps a segment's end log offset to the time for which all segments up to it have been expired. For example,
-        // with {100: 25 h, 300: 2 h} and a grace period of 24 h, the result is 100. First drop the entries of segments
-        // that were retired or recovered.
+        // Each key is a segment's end log offset. Its value says for how long all segments up to that offset have been
+        // expired. For example, with {100: 25 h, 300: 2 h} and a grace period of 24 h, the result is 100. First drop
+        // the entries of segments that were retired or recovered.
         let expired_for = &mut cached.manifest.expired;
         expired_for.retain(|end, _| {
             expired

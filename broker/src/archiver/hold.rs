@@ -1,6 +1,7 @@
 //! Keeps commit log retention from deleting messages that are not archived yet. Every master and slave computes the
 //! offset to retain from its own metadata tables and consume queues, and never waits for the archive's storage. With
-//! `archiveWhenDiskFull=DROP`, a full disk overrides the hold while the archive is failing.
+//! `archiveWhenDiskFull=DROP`, unarchived messages are deleted after all if the disk is full and the archive is
+//! failing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,8 +33,9 @@ pub(crate) struct RetentionHold {
     next_scan: Instant,
     /// The commit log is retained from this offset on: 0 retains everything, and `i64::MAX` nothing.
     retain_from: i64,
-    /// `(new retain_from, log end when it was computed)`. The raise relies on journal records that say that messages
-    /// are archived. A crash could still lose those, so it applies only once the log is durable up to that end.
+    /// `(new retain_from, log end when it was computed)`. The new value relies on the journal records that list new
+    /// segments. A crash could still lose those records, so the value applies only once the log is durable up to that
+    /// end.
     pending_raise: Option<(i64, i64)>,
     /// For a store restored from a backup: the end of its log at startup. Cleared once the journal has recorded the
     /// restore.
@@ -178,8 +180,8 @@ impl Archiver {
             let _ = self.record_retention_hours(&topic);
             if !owns_archive {
                 // This broker has not found its own owner id in the archive, so it may be unable to read the segments
-                // that were uploaded. Keep their messages in the log too, or it could not serve them after becoming
-                // master.
+                // that were uploaded. Keep their messages in the log too, so that this broker can serve them if it
+                // becomes master.
                 needed = needed.min(self.first_archived_offset_in_log(&topic).unwrap_or(needed));
             }
             if self
@@ -207,7 +209,7 @@ impl Archiver {
             .filter(|hours| *hours > self.config.get().store.file_reserved_time)
     }
 
-    /// The retry topics that have messages in the log, and whose groups read an archived topic.
+    /// The retry topics that need the archive: they have messages in the log, and their groups read an archived topic.
     fn long_retention_retry_topics(&self) -> Vec<String> {
         let topics = &self.log.tables().topics;
         let mut names =
@@ -227,10 +229,10 @@ impl Archiver {
     fn hours_to_record(&self, topic: &str) -> Option<i64> {
         let tables = self.log.tables();
         let recorded = tables.recorded_retention_hours(topic);
-        // A topic whose retention exceeds this broker's log retention gets that retention recorded. Any other topic
-        // needs no archive here, which would be recorded as 0. But 0 erases the recorded time, and a future master with
-        // a shorter log retention still needs to know it. So record 0 only if the topic's own `reserve.time` attribute
-        // states at least that time.
+        // If a topic's retention exceeds this broker's log retention, the topic's retention is recorded. Any other
+        // topic needs no archive here, which would be recorded as 0. But 0 erases the recorded time, and a future
+        // master with a shorter log retention still needs to know it. So record 0 only if the topic's own
+        // `reserve.time` attribute states at least that time.
         let attribute_covers_recorded =
             topic_retention_hours(&tables.topics.entry(topic)?) >= Some(recorded);
         self.long_retention_hours(topic)
@@ -238,8 +240,8 @@ impl Archiver {
             .filter(|hours| *hours != recorded)
     }
 
-    /// On a master: records a topic's retention time in the journal if it has changed without a request for that topic,
-    /// through a configuration key or, for a retry topic, the topics that its group reads.
+    /// On a master: records a topic's retention time in the journal if it has changed indirectly. That happens when a
+    /// configuration key changes, or when a retry topic's group reads other topics.
     fn record_retention_hours(&self, topic: &str) -> Result<(), Refusal> {
         if self.storage.is_none()
             || self.hours_to_record(topic).is_none()
@@ -255,7 +257,7 @@ impl Archiver {
         )
     }
 
-    /// The lowest log offset that is in an unexpired segment and also still in the local log.
+    /// The lowest log offset that is both in an unexpired segment and in the local log.
     fn first_archived_offset_in_log(&self, topic: &str) -> Option<i64> {
         let start = self
             .store

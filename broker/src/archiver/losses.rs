@@ -1,6 +1,6 @@
 //! Finds messages that are missing from a topic's archive, and records them as lost when an operator asks for it.
 //!
-//! `find_unknown_starts` is a separate repair, after journal records were lost.
+//! `find_unknown_starts` is a separate repair, needed after journal records were lost.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -35,11 +35,11 @@ pub(super) fn lost_among(losses: &Losses, queues: &[(i32, Range<i64>)]) -> Vec<Q
         .collect()
 }
 
-/// The offsets recorded as lost that a rediscovered segment brings back.
+/// The offsets that are recorded as lost, but whose messages are in the segment `found`.
 ///
 /// A segment may itself lack some offsets of its range, so covering a lost offset does not prove that it has the
-/// message. Its message count decides. For example, if it covers 0..100, of which 10 are recorded as lost, and has only
-/// 90 messages, it brings nothing back.
+/// message. So the segment's message count decides. For example, if it covers 0..100, of which 10 are recorded as lost,
+/// and has only 90 messages, it has none of the lost ones.
 pub(super) fn regained_by(losses: &Losses, found: &Description) -> Vec<QueueRange> {
     let not_lost = found
         .queues
@@ -126,8 +126,8 @@ impl Archiver {
     /// two possibilities:
     ///
     /// - None of the messages that have left the local log were archived. The queue starts with its local messages.
-    /// - They were archived after the manifest was written. Unless that can be ruled out, the result is the earliest
-    ///   possible start: the low watermark.
+    /// - Some of those messages were archived after the manifest was written. Unless that can be ruled out, the result
+    ///   is the earliest possible start: the low watermark.
     fn start_from_manifest(&self, topic: &str, queue_id: i32, manifest: &TopicManifest) -> i64 {
         let low_watermark = manifest.low_watermark.first_offset(queue_id);
         if let Some(offsets) = manifest.queues.get(&queue_id) {
@@ -142,13 +142,14 @@ impl Archiver {
         let Some(queue) = self.store.queues().get(topic, queue_id) else {
             return low_watermark;
         };
-        // The messages of this queue that the commit log has deleted all lay below this log offset.
+        // All deleted messages of this queue lay below this log offset.
         let deleted_below = match queue.physical_end() {
             // A queue whose files have expired no longer knows where its last message was.
             0 => log_start,
             end => end.min(log_start),
         };
-        // The manifest covers that part of the log, so it would list the queue had any of those messages been archived.
+        // The manifest covers that part of the log. If any of those messages had been archived, it would list the
+        // queue.
         if manifest_end > 0 && deleted_below <= manifest_end {
             queue.min_offset()
         } else {
@@ -192,8 +193,8 @@ impl Archiver {
                 starts,
             )
             .await?;
-        // Messages in holes are new losses. Those in gaps that readers already skip may be unlocated losses, which
-        // `entry.lost` includes. To avoid counting them twice, add only the excess.
+        // Messages in holes are new losses. Messages in gaps that readers already skip may be unlocated losses, which
+        // `entry.lost` includes. So count them only as far as they exceed the unlocated losses.
         let total = entry.lost + tally.in_holes + (tally.skipped - entry.unlocated_losses()).max(0);
         let edits = loss_edits(&tally.ranges, entry.skipped_to.max(tally.log_end), total);
         // Write the edits only if the topic still exists and its segments are unchanged.

@@ -1,5 +1,5 @@
 //! Keeps each topic's manifest in step with the master's tables. The expiry task does that regularly, and
-//! `persist_removal` at once.
+//! `persist_removal` does it on demand.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -85,8 +85,8 @@ impl Archiver {
     }
 
     /// Loads the *stray* manifests that the periodic audit of the archive has found: those of deleted topics without
-    /// segments. If the archive was down during the deletion, such a manifest still has the topic's settings. It then
-    /// stays in the cache, where the expiry task finds it and records the deletion.
+    /// segments. If the archive was down during the deletion, a manifest still has the topic's settings. It is then
+    /// kept in the cache, where the expiry task finds it and records the deletion.
     pub(super) async fn load_stray_manifests(&self) {
         let topics = self.state.lock().stray_manifests.clone();
         for topic in topics {
@@ -105,7 +105,7 @@ impl Archiver {
         }
     }
 
-    /// A missing or damaged object yields the default manifest.
+    /// Loads a manifest through the cache. A missing or damaged object yields the default manifest.
     pub(super) async fn load_manifest<'n>(
         &self,
         manifests: &'n mut ManifestCache,
@@ -179,7 +179,7 @@ impl Archiver {
         // further.
         manifest.gone_below = gone.max(manifest.purged.below).min(first_listed);
         // Record the first and the last unexpired segment. A lost segment normally shows as a gap between its
-        // neighbours, but the loss of these two would not.
+        // neighbours, but these two lack a neighbour on one side.
         let live = self.reads.unexpired(topic, &entry.segments).segments;
         manifest.boundary_segments = live
             .first()

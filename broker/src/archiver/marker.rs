@@ -66,8 +66,8 @@ impl Archiver {
         is_restored || marker.is_some() && marker != owner.map(|owner| owner.id)
     }
 
-    /// Whether this store was restored, and keeps no log file for the uploads that it may not make. That is the normal
-    /// state of a rescue or a drill.
+    /// Whether this store was restored from a backup and may only read the archive, and no log file is kept waiting for
+    /// an upload. That is the normal state of a rescue or a drill.
     pub(crate) fn only_reads_without_harm(&self) -> bool {
         let owner = self.archived.owner();
         let state = self.state.lock();
@@ -76,8 +76,8 @@ impl Archiver {
         }) && state.cleaner_blocked.is_none()
     }
 
-    /// Whether the archive may have messages that the journal does not list, written before this set's store was
-    /// replaced. Also true if the marker cannot be read in time.
+    /// Whether the archive may have messages that the journal does not list, because they were archived before this
+    /// set's store was replaced. Also true if the marker cannot be read in time.
     pub(crate) async fn may_have_unlisted_messages(&self, timeout_duration: Duration) -> bool {
         let is_marked = self
             .archived
@@ -96,11 +96,11 @@ impl Archiver {
     /// Reads the marker, and refuses unless this broker may change the archive.
     pub(super) async fn check_owner(&self) -> Result<(), Refusal> {
         let storage = self.storage()?;
-        // The archive is about to pass to the other site.
+        // A fenced site must not write, because a second site is about to take the archive over.
         self.log.refuse_while_fenced()?;
         let marker = self.read_marker().await?;
-        // A restore is shown first by a flag file, and then by the journal, after which the file is removed. Check in
-        // that order, or both could be missed.
+        // A restore is marked by a flag file, which is removed once the journal records the restore. Check the file
+        // first, or both marks could be missed.
         let has_restored_file = !self.config.get().is_slave() && self.restored_file().exists();
         let owner = self.archived.owner();
         let why = match (owner, marker) {
@@ -185,9 +185,9 @@ impl Archiver {
         self.config.get().store.store_path_root_dir.join(RESTORED)
     }
 
-    /// If the flag file shows that this store was restored from a backup, records that in the journal, so that all
-    /// later replicas and masters know it, and removes the file. `restored_end` is the end of the log at startup.
-    /// Returns `true` when done, and `false` if it must be called again later. Blocks on disk I/O.
+    /// If the flag file shows that this store was restored from a backup, records the restore in the journal, and
+    /// removes the file. All later replicas and masters then know of the restore. `restored_end` is the end of the log
+    /// at startup. Returns `true` when done, and `false` if it must be called again later. Blocks on disk I/O.
     pub(super) fn record_restore(&self, restored_end: i64) -> Result<bool, Refusal> {
         let file = self.restored_file();
         if !file.exists() {
@@ -195,8 +195,8 @@ impl Archiver {
         }
         if let Some(owner) = self.archived.owner() {
             if self.config.get().is_slave() {
-                // The backup may only have seeded a new slave of a running set, whose master's journal has the true
-                // ownership. Keep the flag file until a journal record has arrived from that master.
+                // The backup may just have been used to set up a new slave of a running set. The master's journal then
+                // has the true ownership. Keep the flag file until a journal record has arrived from that master.
                 if self.log.journal.last_record() < Some(restored_end) {
                     return Ok(false);
                 }

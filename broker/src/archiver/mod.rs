@@ -1,18 +1,19 @@
 //! Copies topics with a longer retention than the commit log's to the archive, and retains the log until that is done.
-//! Only the master changes the archive. Every member measures the backlogs, holds its log and checks the marker. Start
-//! reading at `rounds.rs`.
+//! Only the master changes the archive. Every member measures the backlogs, retains its log and checks the marker.
+//! Start reading at `rounds.rs`.
 //!
 //! Each step may be the last before a crash or a failover, so their order is fixed. An object is complete before the
-//! journal lists it. The log is released, and an object is deleted, only when the record that allows it is on disk and
-//! confirmed.
+//! journal lists it. Log files and objects are deleted only after the journal record that makes them unneeded is on
+//! disk and confirmed.
 //!
 //! - A segment covers the log offsets `from..to`. A topic's *backlog* is its messages that are not archived yet.
 //! - A topic's *entry* is what the journal knows about its archive: its segment list, its archived queue offsets, and
-//!   its losses. A loss is *unlocated* if only its count is recorded, as earlier releases do. Readers also skip a gap
+//!   its losses. A loss is *unlocated* if only its count is recorded, as in earlier releases. Readers also skip a gap
 //!   that such a loss may explain.
 //! - A topic's *manifest* is an object with its settings, low watermark and losses, so that the topic can be restored
 //!   from the archive alone. It may be older than the entry.
-//! - The *marker* is an object with the id of the archive's *owner*, the only broker set that may write there.
+//! - The *marker* is an object with the id of the archive's *owner*, the only broker set that may write there. An
+//!   operator makes a set the owner by *adopting* the archive (`adopt.rs`).
 //! - Expired messages can be recovered during a *grace period*, unless they lie below the topic's *purge watermark*.
 //! - A *fault* is a hole, or a missing or damaged segment.
 //! - The *cleaner* is the part of the store that deletes old log files.
@@ -105,7 +106,7 @@ pub(crate) struct ArchiverState {
     failure_count: u64,
     /// The errors of jobs that fail for a single topic, by job and topic. They delay no other topic.
     topic_errors: BTreeMap<(rounds::Job, String), String>,
-    /// The segments that failed their last verification, each with its topic, by the name of the object.
+    /// By object name: the topic and the segment of each object that failed its last verification.
     damaged_segments: BTreeMap<String, (String, Segment)>,
     /// Deleted topics of which only a manifest is left. After an outage, the manifest may not record the deletion yet.
     stray_manifests: BTreeSet<String>,
@@ -217,7 +218,7 @@ impl Archiver {
         .await
     }
 
-    /// Neither a power cut nor a failover removes the log below this offset.
+    /// The log offset below which neither a power cut nor a failover can lose records.
     fn durable_end(&self) -> i64 {
         let log = self.store.log();
         log.flushed_offset().min(log.dispatch_limit()).get()

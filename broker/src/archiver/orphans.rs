@@ -1,7 +1,7 @@
 //! Implements `mqadmin archive orphans`, which finds and optionally deletes unneeded objects in the archive.
 //!
-//! An *orphan* is an unlisted object that is safe to delete: a broker's leftover temporary file, or a segment whose
-//! messages are all permanently removed or also in listed segments.
+//! An *orphan* is an unlisted object that is safe to delete: a broker's leftover temporary file, or a segment without
+//! needed messages. A message is not needed if it is permanently removed, or is also in a listed segment.
 
 use std::collections::HashSet;
 use std::io;
@@ -124,8 +124,8 @@ impl Archiver {
         if segment.to <= manifest.gone_below {
             return Ok(());
         }
-        // Second, if listed segments have all messages that its index (`description`) names. Messages that an operator
-        // has purged need no copy, because a purge, unlike expiry, cannot be undone.
+        // Second, if all its messages are also in listed segments. Messages that an operator has purged need no copy,
+        // because a purge, unlike expiry, cannot be undone.
         let description = self.describe(topic, &segment).await?;
         let description = description
             .ok_or_else(|| Refusal::error("it is damaged, incomplete, or of a later release"))?;

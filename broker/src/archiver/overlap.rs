@@ -1,4 +1,5 @@
-//! Recovers messages from a segment that was lost and later restored. Listed segments must not overlap.
+//! Recovers messages from a lost segment that has come back, but overlaps a listed one. Listed segments must not
+//! overlap.
 //!
 //! Suppose that segment 100..300 is lost while the commit log still has 200..300, so the broker uploads that part
 //! again. If the lost object is then restored, it overlaps the new upload and cannot rejoin the list. Instead, its

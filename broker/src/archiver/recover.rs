@@ -13,8 +13,8 @@ use crate::state::{ArchiveEdit, ArchivedTopic, Change, LowWatermark, topic_reten
 
 use super::{Archiver, CHECK_CACHE_BYTES, HOUR_MS, SHORT_TIMEOUT, write_edits};
 
-/// Added to a retention time that is computed to just cover old messages, so that they do not expire again before the
-/// operator has chosen a permanent value.
+/// A retention time that is computed from the age of old messages gets this margin, so that they do not expire again
+/// before the operator has chosen a permanent value.
 const MARGIN_HOURS: i64 = 24;
 
 impl Archiver {
@@ -55,7 +55,7 @@ impl Archiver {
             let lowered = self
                 .lowest_watermark(topic, &entry, &watermark, since_ms)
                 .await?;
-            // If a longer retention time would recover more, tell the operator which one.
+            // If a longer retention time would recover more, tell the operator that time.
             let without_age_limit = self.lowest_watermark(topic, &entry, &watermark, 0).await?;
             recovery.hours_for_all = (without_age_limit.first_offsets != lowered.first_offsets)
                 .then(|| self.hours_to_keep(oldest.first_ms));
@@ -94,8 +94,8 @@ impl Archiver {
     }
 
     /// Computes how far the `current` low watermark can be lowered, without changing anything. Messages stay hidden if
-    /// they are purged, are in none of `entry`'s segments, or were stored before `since_ms`. A `since_ms` of 0 sets no
-    /// age limit.
+    /// they are purged, are in no segment of `entry`, or were stored before `since_ms`. A `since_ms` of 0 sets no age
+    /// limit.
     async fn lowest_watermark(
         &self,
         name: &str,
@@ -201,8 +201,8 @@ impl Archiver {
         };
         let needs_archive = hours > self.config.get().store.file_reserved_time;
         // A retry or dead-letter topic without the attribute `reserve.time` inherits its retention from its group's
-        // topics or from `deadLetterReserveTime`. Setting the attribute would end that. So if such a topic is archived,
-        // the time is recorded only in the archive table, below.
+        // topics or from `deadLetterReserveTime`. Setting the attribute would end the inheritance. So if such a topic
+        // is archived, the time is recorded only in the archive table, below.
         let inherits = topic_retention_hours(&settings).is_none()
             && (topic.starts_with(RETRY_PREFIX) || topic.starts_with(DLQ_PREFIX));
         if !(needs_archive && inherits) {

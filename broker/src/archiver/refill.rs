@@ -15,9 +15,9 @@ use super::relist::{precedes, widen_ranges};
 use super::{Archiver, write_edits};
 
 impl Archiver {
-    /// Walks a topic's segments in log order. For each, first archives the topic's messages in the log range that is
-    /// uncovered before it. Then rebuilds the segment itself if it is in `lost` (listed, but missing or damaged in the
-    /// storage), or no longer fits its new predecessor. The caller must hold `write_lock`.
+    /// Walks a topic's segments in log order. For each, first archives any messages between it and the previous
+    /// segment. Then rebuilds the segment itself if it is in `lost` (listed, but missing or damaged in the storage), or
+    /// no longer fits its new predecessor. The caller must hold `write_lock`.
     pub(super) async fn refill(
         self: &Arc<Self>,
         topic: &str,
@@ -48,8 +48,8 @@ impl Archiver {
                 previous = Some(added);
             }
             // Each segment stores the end offsets of all queues so far, and readers binary-search the segments by them.
-            // If this segment was built while its predecessor was missing, its offsets may contradict those of the
-            // predecessor just uploaded, or omit a queue. It is then rebuilt too.
+            // If this segment was built while its predecessor was missing, it may omit a queue, or contradict the
+            // offsets of the predecessor just uploaded. It is then rebuilt too.
             let is_stale = match previous.take() {
                 Some(previous) => {
                     let earlier = self.queues_of(topic, &previous).await?;

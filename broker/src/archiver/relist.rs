@@ -22,7 +22,7 @@ use super::{Archiver, LONG_TIMEOUT, MAX_CONCURRENT_INDEX_READS, SHORT_TIMEOUT, w
 /// Offsets by queue id.
 pub(super) type QueueRanges = BTreeMap<i32, Range<i64>>;
 
-/// How one topic's list differs from its objects.
+/// A plan for repairing one topic's segment list: how the list differs from the stored objects.
 pub(super) struct Repair {
     pub(super) topic: String,
     /// The segment list on which this plan is based.
@@ -35,14 +35,14 @@ pub(super) struct Repair {
     queues: QueueRanges,
     /// The offsets in `found` that had been recorded as lost.
     regained: Vec<QueueRange>,
-    /// The number of messages in found segments that lie in the part of the log with losses, but match no recorded
-    /// offsets. They are deducted from the losses that were recorded only as a count, as far as those go.
+    /// The number of messages in found segments that may be unlocated losses: they lie in the part of the log with
+    /// losses, but match no offsets recorded as lost. They are deducted from the count of unlocated losses, down to 0.
     maybe_regained: i64,
 }
 
 impl Archiver {
     /// Lists the segment objects in the storage, by topic. Only the fields that follow from an object's name and length
-    /// are set. Every topic with a segment list or a manifest has an entry.
+    /// are set. The map includes every topic with a segment list or a manifest.
     pub(super) async fn list_objects(&self) -> Result<BTreeMap<String, Vec<Segment>>, Refusal> {
         let objects = self
             .with_timeout(LONG_TIMEOUT, self.storage()?.list(""))
@@ -175,10 +175,10 @@ impl Archiver {
         Ok(repair)
     }
 
-    /// Whether a candidate's queue offsets fit between those of its neighbours: the `kept` segments, the ones already
-    /// found, and the local log. For example, if a queue ends at offset 100 in the previous segment and resumes at 200,
-    /// the candidate may have only offsets in `100..200` of that queue. `was_recorded_lost` says that the candidate
-    /// begins in the part of the log with recorded losses.
+    /// Whether a candidate's queue offsets fit between its neighbours: the `kept` segments, the ones already found, and
+    /// the local log. For example, if a queue ends at offset 100 in the previous segment and resumes at 200, the
+    /// candidate may have only offsets in `100..200` of that queue. `was_recorded_lost` says that the candidate begins
+    /// in the part of the log with recorded losses.
     async fn fits_into_list(
         self: &Arc<Self>,
         candidate: &Description,
@@ -213,9 +213,9 @@ impl Archiver {
         widen_ranges(&mut later_offsets, local);
         let next_offset = |id| later_offsets.get(id).map(|later| later.start);
         // A segment of a deleted topic with the same name may fit by chance. That risk is greatest for a candidate that
-        // would become the first segment, so each of its queues must end exactly where the later offsets begin. After a
-        // listed segment or within a recorded loss, its queues only have to exist later on. The test is waived if the
-        // journal has lost the list altogether.
+        // would become the first segment, so each of its queues must end exactly where later data begins. If the
+        // candidate follows a listed segment or lies within a recorded loss, its queues only have to occur in later
+        // data. The test is waived if the journal has lost the list altogether.
         let is_of_this_topic = if was_recorded_lost || !before.is_empty() {
             queues.keys().all(|id| next_offset(id).is_some())
         } else {
@@ -226,16 +226,16 @@ impl Archiver {
         Ok((is_of_this_topic || self.is_list_lost()) && precedes(&queues, &later_offsets))
     }
 
-    /// Whether the journal cannot know the archive's segments, because it has no record that this broker set has become
-    /// the archive's owner.
+    /// Whether the journal may lack the segment lists, because it does not record this broker set as the archive's
+    /// owner.
     pub(super) fn is_list_lost(&self) -> bool {
         self.archived
             .owner()
             .is_none_or(|owner| owner.ownership == Ownership::Claimed)
     }
 
-    /// Whether a segment may be listed again. It must begin where no regular upload will go any more: before the end of
-    /// the list or the start of the local log. It must also end within this log, and be neither expired nor deleted.
+    /// Whether a segment may be listed again. It must begin before the end of the list or the start of the local log,
+    /// because regular uploads cover the rest. It must also end within this log, and be neither expired nor deleted.
     fn is_relist_candidate(&self, topic: &str, segment: &Segment, listed_end: i64) -> bool {
         segment.from < listed_end.max(self.store.log().min_offset().get())
             && segment.to <= self.log.end()
@@ -355,7 +355,7 @@ pub(super) fn nonempty_queues(description: &Description) -> QueueRanges {
         .collect()
 }
 
-/// Whether each queue's offsets end before its `later` ones begin.
+/// Whether each queue's range in `queues` ends before its range in `later` begins.
 pub(super) fn precedes(queues: &QueueRanges, later: &QueueRanges) -> bool {
     queues
         .iter()

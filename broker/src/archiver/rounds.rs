@@ -94,7 +94,7 @@ impl Archiver {
         if self.is_writable_master() && !self.topics_without_purge_watermark().is_empty() {
             self.run_blocking(Self::init_purge_watermarks).await?;
         }
-        // Only the master can complete a claim.
+        // Claim the archive if that is not done yet. Only the master can do it.
         if self
             .archived
             .owner()

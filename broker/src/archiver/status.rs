@@ -29,7 +29,8 @@ pub(crate) struct ArchiveStatus {
     pub(crate) uploaded_segments: u64,
     pub(crate) uploaded_bytes: u64,
     pub(crate) failures: u64,
-    /// The number of objects of expired segments and deleted topics that are not deleted yet.
+    /// The number of objects that still await deletion, because their segments have expired or their topics were
+    /// deleted.
     pub(crate) awaiting_deletion: usize,
     pub(crate) topics: Vec<TopicRetention>,
 }

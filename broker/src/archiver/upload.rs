@@ -22,10 +22,10 @@ use super::{Archiver, HOUR_MS, SHORT_TIMEOUT, write_edits};
 /// Objects are written in parts of this size, each of which must complete within `PART_TIMEOUT`.
 const PART_LEN: usize = 8 << 20;
 const PART_TIMEOUT: Duration = Duration::from_secs(60);
-/// While producers send, an upload that is not urgent waits this many times as long as the last segment took to build.
+/// While producers send, an upload that is not urgent waits for this multiple of the last segment's build time.
 const THROTTLE_FACTOR: u32 = 15;
-/// A backlog is due after half of the log's retention time at the latest. That delay is never taken as less than this,
-/// so that messages are still batched with `fileReservedTime=0`.
+/// A backlog is due after half of the log's retention time at the latest. This is the minimum for that half, so that
+/// messages are still batched with `fileReservedTime=0`.
 const MIN_HALF_RETENTION_MS: i64 = 1_000;
 
 #[derive(Default)]
@@ -90,7 +90,7 @@ impl Archiver {
         let is_old = backlog
             .first_ms
             .is_none_or(|first_ms| age_ms(first_ms) >= delay_ms);
-        // This broker or a slave wants to delete the log beyond the backlog's start. `None` (nothing to delete)
+        // This broker or a slave wants to delete log files that hold part of the backlog. `None` (nothing to delete)
         // compares lowest.
         let blocks_cleaner = self
             .log
@@ -200,8 +200,7 @@ impl Archiver {
                 .iter()
                 .map(|(id, offsets)| (*id, offsets.start)),
         );
-        // Move only queues whose archived messages have all expired, and that have a gap before the new segment which
-        // is not recorded as lost.
+        // Move a queue only if its archived messages have all expired, and an unrecorded gap precedes the new segment.
         first_offsets.retain(|id, start| {
             let watermark_offset = watermark.first_offset(*id);
             entry

@@ -51,9 +51,9 @@ impl Archiver {
                 live.partition_point(|segment| (topic.as_str(), segment.from) < position),
             );
             // For each queue, `covered` ends at the queue offset at which the next segment should start. If it ends at
-            // 100 and that segment starts at 120, then 100..120 is a hole, unless it is recorded as lost. It begins at
-            // each queue's first archived offset or, on a later page, after the last segment that earlier pages have
-            // verified.
+            // 100 and that segment starts at 120, then 100..120 is a hole, unless it is recorded as lost. `covered`
+            // begins at each queue's first archived offset. On a later page, it begins after the last segment verified
+            // so far.
             let mut covered = self.archive_starts(&topic);
             if let Some(last) = verified.last() {
                 advance_past(

@@ -47,6 +47,7 @@ pub(crate) enum Skip {
 /// The messages that were not appended, by their index in the input.
 pub(crate) type Skipped = BTreeMap<usize, Skip>;
 
+/// An input message that is subject to deduplication.
 struct Candidate<'m> {
     identity: Identity<'m>,
     hash: u64,

@@ -26,7 +26,7 @@ struct QueueProgress {
     /// Offset of the first message that is not pulled.
     pull_offset: i64,
     max_offset: i64,
-    /// Only for a group that receives.
+    /// The numbers of in-flight and of waiting messages. Only for a group that receives.
     in_flight_and_waiting: Option<(i64, i64)>,
 }
 
@@ -73,8 +73,9 @@ impl Progress {
     }
 }
 
-/// The (topic, group) pairs to report: those with committed offsets, unless the group was deleted or no longer
-/// subscribes to the topic; those with a live subscription; and retry topics in which messages wait.
+/// The (topic, group) pairs to report. A pair is included if it has a live subscription, or is a retry topic in which
+/// messages wait. It is also included if it has committed offsets, unless the group was deleted or no longer subscribes
+/// to the topic.
 fn topic_group_pairs(broker: &Broker) -> BTreeSet<(String, String)> {
     let offsets = broker.offsets.to_wrapper().offset_table;
     let mut pairs: BTreeSet<(String, String)> = offsets

@@ -71,8 +71,8 @@ pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Re
         "rocketmq_send_to_dlq_messages",
         "Messages that became dead letters",
     )?;
-    // Prometheus sees no increase if a series first appears with the value 1. So report 0 for every topic and group
-    // that consumes, to make its first dead letter visible.
+    // Prometheus sees no increase if a series first appears with the value 1. So report 0 for every consuming group and
+    // its topic, to make the first dead letter visible.
     let consuming = broker.stats.sums(Kind::GroupGetNums).into_iter();
     let mut dead_letter_counts: BTreeMap<_, _> = consuming
         .filter(|(key, _)| !is_retry_or_dlq_topic(key))
@@ -161,7 +161,7 @@ pub(super) fn write_transaction_metrics(broker: &Broker, series: &mut Series<'_>
         family.add([("topic", topic)], stats.open())?;
     }
     drop(family);
-    // RocketMQ 5.x counts seconds under this name, and dashboards expect them.
+    // Despite the name, RocketMQ 5.x reports seconds here, and dashboards expect seconds.
     let mut family = series.family(
         "rocketmq_finish_message_latency_milliseconds",
         "Seconds, in spite of the name, from making a message to committing it",

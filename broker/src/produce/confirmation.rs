@@ -1,5 +1,5 @@
-//! After the broker has appended a producer's message, decides what it must wait for before it answers the producer,
-//! and which response code it sends.
+//! Decides what the broker must wait for between appending a message and answering its producer, and which response
+//! code it sends.
 
 use minimq_protocol::code::response;
 
@@ -16,6 +16,7 @@ pub(crate) enum Wait {
     NewTopic,
 }
 
+/// What the answer to a stored send must wait for, and whether it reports a missing slave.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Confirmation {
     pub(crate) wait: Wait,

@@ -62,7 +62,7 @@ pub(crate) struct Plan<'c> {
     /// for deduplication. The copies are consecutive in the scratch buffer and of equal length; `properties` is the
     /// first.
     has_batch_indexes: bool,
-    /// The queue in the answer to the sender.
+    /// The queue id that the answer reports to the sender.
     pub(crate) answered_queue_id: i32,
     /// Whether the sender waits for flush and replication (the property `WAIT`).
     pub(crate) waits_for_store: bool,
@@ -139,7 +139,7 @@ impl Planner<'_> {
         } else {
             self.plan_single(plan, version, scratch)?
         };
-        // A single message to a retry topic is a consumer's retry. Instead of being refused as too large, it becomes a
+        // A single message to a retry topic is a consumer's retry. If it is too large, it is not refused, but becomes a
         // dead letter with fewer properties.
         match name::group_of_retry_topic(plan.header.topic).filter(|_| !plan.header.batch) {
             Some(group) => self.dead_letter_if_oversized(&mut plan, group, scratch)?,
@@ -148,8 +148,7 @@ impl Planner<'_> {
         Ok(plan)
     }
 
-    /// Refuses a message that could not become a dead letter later, because that larger record would not fit into a log
-    /// file.
+    /// Refuses a message whose dead letter would not fit into a log file. A dead letter is larger than its message.
     fn check_dead_letter_fits(&self, plan: &Plan<'_>) -> Result<(), Refusal> {
         // A dead letter gains the property `RETRY_TOPIC`: name, value and two separators.
         let origin_len = property::RETRY_TOPIC.len() + plan.header.topic.len() + 2;
@@ -177,8 +176,8 @@ impl Planner<'_> {
             return Ok(());
         }
         let sent = plan.header.properties.unwrap_or_default().as_bytes();
-        // Start again from the properties as sent, and shrink them to fit. Remove `TRAN_MSG`, the flag of a half
-        // message, which a message keeps after its transaction is committed.
+        // Start again from the properties as sent, and shrink them to fit. Remove `TRAN_MSG`: it flags a half message,
+        // but is still there after the transaction is committed.
         let stored = rewrite(sent, &[(property::TRAN_MSG, "")], scratch)?.text;
         let shrunk = shrink_to_fit(Properties::from_bytes(&scratch[stored]), |len| len <= room);
         if shrunk.as_str().len() > MAX_PROPERTIES_LEN {
@@ -318,8 +317,8 @@ impl Planner<'_> {
             }
             Some(topic) => Ok(topic),
             None => {
-                // Check for a full disk before creating the topic, whose record would use up the space reserved for
-                // metadata.
+                // Check for a full disk before creating the topic, because the topic's journal record would use up the
+                // space reserved for metadata.
                 self.sends.log.check_accepts_messages()?;
                 self.created_topic = true;
                 self.sends.metadata.topic_for_send(Wanted {
@@ -382,8 +381,8 @@ impl Planner<'_> {
         }
         plan.waits_for_store = rewritten.waits;
         plan.ordered = rewritten.ordered;
-        // A request-reply message that is sent to a retry topic comes from its consumer, not from the client that waits
-        // for the reply.
+        // If a request message is sent to a retry topic, the sender is its consumer, and not the client that waits for
+        // the reply.
         plan.expects_reply =
             rewritten.expects_reply && !plan.header.topic.starts_with(name::RETRY_PREFIX);
         plan.properties = rewritten.text;
@@ -455,8 +454,8 @@ impl Planner<'_> {
                 (property::DELAY, level_text.as_str()),
                 topic,
                 queue,
-                // The delay level wins. Remove the timer properties, so that a consumer does not take them for the
-                // cause of the delay.
+                // The delay level takes precedence over a timer. Remove the timer properties, so that a consumer does
+                // not take them for the cause of the delay.
                 (property::TIMER_DELAY_SEC, ""),
                 (property::TIMER_DELAY_MS, ""),
                 (property::TIMER_DELIVER_MS, ""),
@@ -519,7 +518,7 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// A message that was sent to a retry topic too often becomes a dead letter.
+    /// Turns a retry into a dead letter if it has used up its attempts.
     fn dead_letter_if_exhausted(
         &self,
         plan: &mut Plan<'_>,
@@ -664,9 +663,9 @@ impl Planner<'_> {
     }
 }
 
-/// The batch's own properties that are added to each of its messages. RocketMQ 5.x clients give a batch its own id,
-/// keys and tag, which must not replace those of the messages. So any property that a message has itself is left out,
-/// except for instructions to the broker.
+/// Selects which of the batch's own properties are added to each of its messages. RocketMQ 5.x clients give a batch its
+/// own id, keys and tag, which must not replace those of the messages. So any property that a message has itself is
+/// left out, except for instructions to the broker.
 fn shared_properties<'t>(text: &'t str, body: &[u8]) -> Cow<'t, str> {
     let batch_properties = Properties::new(text);
     let is_for_broker = |name: &str| [property::WAIT, property::DELAY].contains(&name);

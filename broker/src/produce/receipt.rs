@@ -46,7 +46,7 @@ impl Sends {
         first_index: usize,
         skipped: &Skipped,
     ) -> Result<Receipt, Refusal> {
-        // Deduplication refuses a send as a whole, so its first skipped message tells whether it was refused.
+        // Deduplication refuses a send as a whole, so the send's first skipped message tells whether it was refused.
         let skip = skipped
             .range(first_index..first_index + outcomes.len())
             .next();
@@ -117,8 +117,8 @@ fn build_receipt(
 }
 
 impl Receipt {
-    /// Corrects the receipt of a send with duplicates. Their outcomes already have the first copies' offsets, but not
-    /// their ids and queues. The messages may thus lie in different queues, so `placements` lists each.
+    /// Corrects the receipt of a send with duplicates. The outcomes already have the offsets of the first copies, but
+    /// lack their ids and queues. The first copies may lie in different queues, so `placements` lists each message.
     #[cold]
     fn use_first_copies<'s>(
         &mut self,

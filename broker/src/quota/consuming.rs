@@ -11,8 +11,7 @@ use tokio::time::Instant;
 use super::meter::{Exceeded, Meter, check_all};
 use super::{Owner, QuotaKind, Quotas};
 
-/// One request is granted at most the per-second limit divided by this, so that queues and consumers share the quota
-/// fairly.
+/// A grant is at most the per-second limit divided by this number, so that queues and consumers share the quota fairly.
 const GRANTS_PER_SECOND: i64 = 10;
 /// The maximum random delay added before a throttled request retries, so that all waiting requests have the same
 /// chance. A bucket takes longer than this to fill up, so the delay wastes no tokens.

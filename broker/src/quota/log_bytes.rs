@@ -1,5 +1,5 @@
-//! The quota on a topic's bytes in the commit log. Its meter does not refill with time. Instead, its balance is set
-//! from the topic's queues each second, and sends are charged in between. So it needs no stored state.
+//! The quota on a topic's bytes in the commit log. Its meter does not refill with time. Instead, the topic's size is
+//! estimated from its queues each second, and sends are added in between. So the quota needs no stored state.
 
 use std::time::Duration;
 
@@ -29,7 +29,8 @@ impl Quotas {
         }
     }
 
-    /// Corrects those estimates, which are wrong if the sizes of a topic's messages have changed. Reads the disk.
+    /// Corrects the estimates of `measure_if_due`, which are wrong if the sizes of a topic's messages have changed.
+    /// Reads the disk.
     pub(crate) fn sample_log_sizes(&self) {
         let meters = self
             .meters

@@ -16,12 +16,13 @@ use crate::base::{Mutex, Refusal};
 use super::log_bytes::MEASURE_INTERVAL;
 use super::{Owner, QuotaKind};
 
-/// The bucket's capacity is the tokens of this much time. A burst can therefore exceed the limit by 2.5 %, averaged
-/// over ten seconds.
+/// The bucket holds as many tokens as the limit allows in this time. A burst can therefore exceed the limit by 2.5 %,
+/// averaged over ten seconds.
 const BURST: Duration = Duration::from_millis(250);
 /// The reported rate is the average over this many complete seconds.
 const RATE_SECONDS: usize = 5;
 
+/// Tracks the use of one quota of one topic, group or account.
 #[derive(Debug)]
 pub(super) struct Meter {
     owner: Owner,
@@ -49,10 +50,10 @@ struct Bucket {
 
 #[derive(Debug)]
 struct LogSize {
-    /// The last estimate, plus the sends since.
+    /// The last estimate, plus the bytes sent since then.
     bytes: i64,
     measured_at: Option<Instant>,
-    /// The factor by which a sample of the queue files differs from the estimate.
+    /// The size according to a sample of the queue files, divided by the estimated size.
     correction: f64,
 }
 
@@ -119,7 +120,7 @@ impl Meter {
         }
     }
 
-    /// Whether the caller has to estimate the topic's size. Only one caller is told so in each interval.
+    /// Whether the caller has to estimate the topic's size. Returns true for only one caller in each interval.
     pub(super) fn starts_measuring(&self, now: Instant) -> bool {
         let mut bucket = self.bucket.lock();
         let is_due = |size: &&mut LogSize| {
@@ -189,7 +190,7 @@ impl Meter {
     }
 }
 
-/// Fails with the quota that takes longest to allow a request again.
+/// Fails if any quota is exceeded. The error names the quota with the longest wait.
 pub(super) fn check_all(meters: &[Option<Arc<Meter>>], now: Instant) -> Result<(), Exceeded> {
     let waits = meters
         .iter()
@@ -204,6 +205,7 @@ pub(super) fn check_all(meters: &[Option<Arc<Meter>>], now: Instant) -> Result<(
     }
 }
 
+/// A quota that is used up, and how long a request must wait for it.
 #[derive(Clone, Debug)]
 pub(crate) struct Exceeded {
     meter: Arc<Meter>,

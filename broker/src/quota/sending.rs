@@ -62,7 +62,7 @@ impl SendQuotas {
     }
 }
 
-/// About the size of a send's records.
+/// The approximate size of a send's records.
 fn stored_bytes(header: &SendMessageRequest<'_>, body: &[u8], count: usize) -> usize {
     let property_bytes = header.properties.map_or(0, str::len);
     body.len() + count * (RECORD_HEADER_BYTES + header.topic.len() + property_bytes)

@@ -1,5 +1,5 @@
-//! Decides which requests a broker serves while its copy of the catalog, which includes the users, may be outdated, or
-//! before its set has joined the catalog.
+//! Decides which requests a broker serves before its set has joined the catalog, or while its copy of the catalog may
+//! be outdated. That copy includes the users.
 //!
 //! Exempt requests are served at once. All others wait briefly for the broker to catch up, and are then admitted or
 //! refused.
@@ -23,8 +23,8 @@ use super::{access, offsets};
 /// the answer to a receive (POP) request.
 pub(super) const CATCH_UP_WAIT: Duration = Duration::from_millis(400);
 
-/// Whether a request is served without waiting: master and slaves need it to catch up, or an operator needs it for
-/// diagnosis. Being an admin is no exemption, since the catalog may have deleted that user.
+/// Whether a request is served without waiting: master and slaves need the request in order to catch up, or an operator
+/// needs it for diagnosis. Being an admin is no exemption, since the catalog may have deleted that user.
 pub(super) fn is_exempt(broker: &Broker, command: &Command) -> bool {
     let broker_account = broker.account.as_ref().map(|account| account.access_key());
     // A master and its slaves recognise each other by signing with the same account.
@@ -35,14 +35,14 @@ pub(super) fn is_exempt(broker: &Broker, command: &Command) -> bool {
 }
 
 pub(super) fn is_admitted_after_wait(broker: &Broker, source: Source, command: &Command) -> bool {
-    // Exclude the requests of producers and consumers by their code, because without access control everybody is an
-    // admin.
+    // Recognise the requests of producers and consumers by their code. Their rights would not do, because without
+    // access control everybody is an admin.
     let is_traffic = Trait::Traffic.applies_to(command.code);
     match broker.log.catch_up.state().phase {
         // `Stale`: the broker serves with an unverified copy of the catalog.
         Phase::Current | Phase::Stale => !(is_traffic && broker.log.catch_up.is_fenced()),
         // Still catching up. Allow only changes of master, since the broker may need a new master in order to catch up.
-        // These requests are not exempt from the wait, which gives the broker time to fetch the current users first.
+        // Even these requests wait first, so that the broker has time to fetch the current users.
         Phase::Waiting => matches!(command.code, request::ELECT_MASTER | request::HAND_OVER),
         Phase::AdminsOnly => {
             !is_traffic

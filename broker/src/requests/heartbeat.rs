@@ -106,7 +106,7 @@ pub(crate) fn heartbeat(
         if group.is_empty() {
             continue;
         }
-        // With this field, the sender asks that a missing group is refused and not created.
+        // With this field, the sender asks the broker to refuse a missing group instead of creating it.
         if request.ext.contains(EXISTING_GROUP) {
             broker.metadata.check_group_exists(group)?;
         }
@@ -203,7 +203,7 @@ fn create_retry_topic(broker: &Broker, consumer: &ConsumerData, queues: i32) {
         .metadata
         .topic_or_create(&retry, queues, perm::READ | perm::WRITE, flag);
     if let Err(refusal) = created {
-        // The group can consume, but messages that it sends back are refused with the reason.
+        // The group can still consume. If it sends a message back, the refusal gives the reason.
         tracing::warn!(group, topic = retry, "not created: {}", refusal.remark);
     }
 }

@@ -71,8 +71,8 @@ pub(crate) fn query(cx: &mut RequestContext<'_, '_>, request: Command) -> Result
     Ok(())
 }
 
-/// Answers a query for which there is no committed offset. After "not found", the client chooses where to start. With
-/// `setZeroIfNotFound=false` it always does.
+/// Answers a query for which there is no committed offset. The answer "not found" lets the client choose where to
+/// start. With `setZeroIfNotFound=false`, that is always the answer.
 fn query_without_offset(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: QueryConsumerOffsetRequest<'_> = request.header()?;
     let queue = GroupQueue::new(header.consumer_group, header.topic, header.queue_id);
@@ -83,8 +83,8 @@ fn query_without_offset(broker: &Arc<Broker>, request: &Command) -> Handled {
     } else if header.set_zero_if_not_found != Some(false)
         && let Some(default) = broker.positions.default_offset(queue)
     {
-        // A pull of another queue may have stored the group's start meanwhile. The default then takes this queue for an
-        // added one.
+        // A pull of another queue may have stored the group's start meanwhile. `default_offset` has then mistaken this
+        // queue for one that was added later, so prefer the stored offset.
         let stored = (broker.positions).committed(queue.group, queue.topic, queue.queue_id);
         let offset = stored.filter(|offset| *offset >= 0).unwrap_or(default);
         return Ok(success(request).with_header(&QueryConsumerOffsetResponse { offset }));

@@ -103,8 +103,8 @@ fn validate_move(broker: &Broker, header: &MoveQueueOffsetRequest<'_>) -> Result
                 "group {group} broadcasts, so each member has an offset of its own: `mqadmin group seek` moves them all"
             )));
         }
-        // Refuse running pull consumers, which manage their own offsets. The gRPC SDKs' simple consumers also declare
-        // the pull type, but are in receive mode and so can be moved.
+        // Refuse running pull consumers, which manage their own offsets. The simple consumers of the gRPC SDKs also
+        // declare the pull type, but they are in receive mode, and so can be moved.
         if broker
             .positions
             .receive_stats(group, topic, queue_id)

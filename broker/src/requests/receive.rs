@@ -251,8 +251,8 @@ fn parse_and_check_handle(
 ///
 /// 1. `submit_to_workers` validates the request and hands its receipt handles to their workers. It returns a result
 ///    channel for each worker, and a guard that counts the request against the memory limit.
-/// 2. A new task waits for the results and adds them up. `build_answer` turns the sum and an empty success answer into
-///    the real answer.
+/// 2. A new task waits for the results and adds them up. `build_answer` gets an empty success answer and that sum, and
+///    builds the real answer.
 /// 3. The answer is sent when the changes are durable. A repeated acknowledgement waits for the first one to be
 ///    durable.
 fn settle(
@@ -397,7 +397,7 @@ pub(crate) fn acknowledge_batch(
 }
 
 /// A proxy confirms that it has forwarded the answer of a receive to its client. The handle of the first message
-/// identifies that answer. Without this confirmation, the worker would take the answer for lost, and requeue its
+/// identifies that answer. Without this confirmation, the worker would consider the answer lost, and requeue its
 /// messages.
 pub(crate) fn confirm_delivery(cx: &RequestContext<'_, '_>, request: &Command) -> Handled {
     let header: AckMessageRequest<'_> = request.header()?;
@@ -410,8 +410,8 @@ pub(crate) fn confirm_delivery(cx: &RequestContext<'_, '_>, request: &Command) -
     Ok(success(request))
 }
 
-/// Without the header field `outcome`, this changes a message's invisible time. With `retry` or `reject` there, it
-/// schedules a retry or makes the message a dead letter.
+/// Without the header field `outcome`, this changes a message's invisible time. With `outcome=retry` it schedules a
+/// retry, and with `outcome=reject` it makes the message a dead letter.
 pub(crate) fn change_invisible_time(
     cx: &mut RequestContext<'_, '_>,
     request: &Command,

@@ -97,7 +97,7 @@ fn wait_for_dispatch(broker: &Broker) -> Result<(), Refusal> {
     ))
 }
 
-/// Whether the topic's messages are to be kept in the archive, even if this broker has none.
+/// Whether the topic's messages are to be kept in the archive, even if this broker has no archive.
 fn needs_archive(broker: &Broker, topic: &str) -> bool {
     broker.log.tables().recorded_retention_hours(topic) > 0
         || broker.catalog.lacks_archive_for(topic)
@@ -117,8 +117,9 @@ fn all_topics(broker: &Broker) -> FirstQueues {
         .collect()
 }
 
-/// The retry and dead-letter topics of the pop-mode groups of each topic that is removed entirely. Such a group fetches
-/// its retries and replayed dead letters only from sets that have the original topic, so those would be lost too.
+/// For each topic that is removed entirely: the retry and dead-letter topics of the groups that consume it by POP. Such
+/// a group fetches its retries and replayed dead letters only from sets that have the original topic, so those messages
+/// would be lost too.
 fn retry_and_dlq_topics_of_pop_groups(broker: &Broker, topics: &FirstQueues) -> FirstQueues {
     let mut found = FirstQueues::new();
     for (topic, _) in topics

@@ -70,8 +70,8 @@ pub(super) fn seek(
     Ok(change)
 }
 
-/// Refuses a broadcasting group with members that only poll. They keep their own offsets, and RocketMQ's ignore
-/// notices.
+/// Refuses a broadcasting group with members that only poll. Such members keep their own offsets, and RocketMQ's
+/// clients ignore the notice of a reset.
 fn check_broadcasters_follow(broker: &Broker, name: &str) -> Result<(), Refusal> {
     let group = broker.clients.group(name);
     let polling = group.filter(|group| group.consume_type == Some(ConsumeType::ConsumeActively));
@@ -101,7 +101,7 @@ pub(super) fn notify_members(
     tool_language: Language,
 ) {
     for member in members {
-        // A tool claims to be C++ if its operator says that the members are (`--cplus`).
+        // If the operator says that the members are C++ clients (`--cplus`), the tool gives C++ as its own language.
         let language = match tool_language {
             Language::Cpp => tool_language,
             _ => member.language,
@@ -158,7 +158,8 @@ fn new_offset(
     queue_id: i32,
 ) -> Result<i64, Refusal> {
     let topic = header.topic;
-    // An explicit offset ignores `isForce`: RocketMQ's tool never sets it then, not even for a move forward.
+    // An explicit offset ignores `isForce`: RocketMQ's tool never sets that flag together with an offset, not even for
+    // a move forward.
     if let Some(offset) = explicit_offset(header) {
         check_offset(broker, topic, queue_id, offset)?;
         return Ok(offset);
@@ -232,7 +233,8 @@ pub(crate) fn reset(broker: &Arc<Broker>, command: &Command) -> Result<PendingRe
         check_broadcasters_follow(broker, group)?;
         PendingChange::NONE
     } else if members.is_empty() && only_queue.is_none() {
-        // Tools then store the offsets themselves. For a single queue, RocketMQ's would take this answer for a failure.
+        // After this answer, tools store the offsets themselves. It is not given for a single queue, where RocketMQ's
+        // tools would take it for a failure.
         return Err(Refusal::new(
             response::CONSUMER_NOT_ONLINE,
             format!(

@@ -18,7 +18,7 @@ use super::clients::on_consumer_left;
 use super::context::{RequestContext, reserve_request_bytes, success};
 
 /// A request that was authorised just before the access rules changed may start its long poll just after the check of
-/// all clients. So that check is repeated after this time.
+/// all clients. So the check of all clients is repeated after this time.
 const RECHECK_DELAY: Duration = Duration::from_millis(500);
 const MAX_WATCH_MS: u64 = 600_000;
 
@@ -73,7 +73,8 @@ fn evict_unauthorized(broker: &Broker) {
 }
 
 /// Handles a heartbeat with [`WATCH_RIGHTS`]: a long poll that is refused as soon as the client loses a right that the
-/// heartbeat needs. A proxy has no access rules of its own, so it sends this for its clients to learn of revocations.
+/// heartbeat needs. A proxy has no access rules of its own, so it sends this poll for each client, to learn when that
+/// client's rights are revoked.
 pub(super) fn watch_rights(
     cx: &mut RequestContext<'_, '_>,
     request: &Command,

@@ -47,7 +47,7 @@ impl BrokerService {
         Self { broker }
     }
 
-    /// Rights are checked after the wait for the catalog, so that its users apply.
+    /// Serves the held requests. Rights are checked after the wait for the catalog, so that the catalog's users apply.
     async fn serve_held(&self, session: &mut Session, answers: &mut Answers<'_>) {
         let held = session.awaiting_catalog.take().unwrap_or_default();
         if !held.is_empty() {

@@ -86,7 +86,7 @@ impl SettingChange {
             _ => success(request),
         };
         let sender = AuthorizedRequest::new(request, rights);
-        // Only the catalog can change other sets, so such a request never goes to the journal.
+        // Only the catalog can change other sets, so a request that names other sets never goes to the journal.
         let names_other_sets = matches!(
             self,
             Self::Topics { sets: Some(_), .. }

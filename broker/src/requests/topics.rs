@@ -22,7 +22,8 @@ use crate::services::Broker;
 use super::context::{Handled, PendingResponse, Removal, may_leave_to_master, success};
 use super::settings::SettingChange;
 
-/// A purge by time searches the consume queues, so it first waits up to this long until they have all stored messages.
+/// A purge by time searches the consume queues, so it first waits up to this long for all stored messages to be
+/// dispatched.
 const DISPATCH_WAIT: Duration = Duration::from_secs(5);
 
 pub(super) fn parse_upsert(broker: &Broker, request: &Command) -> Result<SettingChange, Refusal> {
@@ -68,8 +69,8 @@ pub(crate) fn delete(
     if let Err(not_master) = broker.log.refuse_on_slave() {
         broker.metadata.check_name(topic)?;
         // The tools of RocketMQ 5.x send this to the master and every slave, in any order, and stop at the first error.
-        // So a slave reports success if it can assume that the master gets the request too, and later receives the
-        // deletion by replication. Only the code changes: the remark still explains the refusal to a client that has
+        // So a slave reports success if it can assume that the master gets the request too. The deletion then reaches
+        // the slave by replication. Only the code changes: the remark still explains the refusal to a client that has
         // mistaken this slave for the master.
         let mut answer = not_master.to_answer(request.id());
         if !at_all_sets && may_leave_to_master(broker) {

@@ -17,7 +17,7 @@ use super::stored_bits::StoredBits;
 pub struct PullMatcher<'f> {
     filter: &'f PullFilter,
     bits: Option<StoredBits>,
-    /// Registered filters and the group whose retry topic is read.
+    /// If a retry topic is read: the registered filters, and the topic's group.
     retry_filters: Option<(&'f RegisteredFilters, &'f str)>,
 }
 

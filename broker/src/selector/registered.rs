@@ -2,11 +2,12 @@
 //! saved in `consumerFilter.json`, and replicated through the journal.
 //!
 //! The positions of the stored bits depend only on group and topic, not on the expression. For a message that was
-//! dispatched before the filter was registered, they are unset or belong to the group's previous filter, and a pull
-//! could wrongly skip it. So each filter has a time, `bits_valid_after_ms`, up to which pulls ignore the bits.
+//! dispatched before the filter was registered, the bits are unset or belong to the group's previous filter, and a pull
+//! could wrongly skip the message. So pulls ignore the bits of messages stored up to the filter's
+//! `bits_valid_after_ms`.
 //!
-//! A filter that no consumer uses is *dead*. Its bits are still computed, so a heartbeat can revive it, until `save`
-//! removes it after a while.
+//! A filter that no consumer uses is *dead*. Its bits are still computed, so that a heartbeat can revive it. After a
+//! while, `save` removes it.
 
 use std::collections::{HashMap, HashSet};
 use std::path::Path;
@@ -65,7 +66,7 @@ pub struct RegisteredFilters {
     bytes: ByteCount,
     bloom: Option<BloomParameters>,
     file: SavedFile,
-    /// The latest store time of any message whose bits were computed, or that was stored before the broker started.
+    /// The store time of the newest message that has had its bits computed, or was stored before the broker started.
     newest_ms: AtomicI64,
     next_generation: AtomicI64,
 }
@@ -262,8 +263,8 @@ impl RegisteredFilters {
     pub(crate) fn register_from_journal(&self, group: &str, subscription: &SubscriptionData) {
         let mut topics = self.topics.write();
         if version_of(&topics, group, subscription) < Some(subscription.sub_version) {
-            // Date the filter from the newest message, since the bits computed so far do not include it. Use at least
-            // 1, because a `dead_time` of 0 means alive.
+            // The filter is born at the time of the newest message, since the bits computed so far do not include this
+            // filter. Use at least 1, because a `dead_time` of 0 means alive.
             let newest_ms = self.newest_ms.load(Ordering::SeqCst).max(1);
             self.register(&mut topics, group, subscription, newest_ms);
             if let Some(registered) = topics
@@ -341,8 +342,8 @@ impl RegisteredFilters {
         let groups = topics.entry(subscription.topic.clone()).or_default();
         let new_filter = || {
             self.compile(ConsumerFilterData {
-                // The bits count as valid after `born_time`. So it must not lie before any message that is already
-                // dispatched, even if the clock was set back.
+                // The bits count as valid after `born_time`. So that time must not be earlier than any dispatched
+                // message, even if the clock was set back.
                 born_time: now_ms.max(self.newest_ms.load(Ordering::SeqCst)),
                 client_version: subscription.sub_version,
                 consumer_group: group.to_owned(),

@@ -7,7 +7,7 @@ use minimq_store::consume_queue::ExtUnit;
 
 use super::bloom::all_set;
 
-// The released path of the matcher.
+// Earlier releases export the matcher under this path.
 pub use super::matcher::PullMatcher as Wanted;
 
 /// The bloom bit positions of one registered filter, and the messages for which they are valid.

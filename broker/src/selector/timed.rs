@@ -1,5 +1,5 @@
 //! Ends a filtered read of a queue at a deadline. The store limits only the number of messages that a read scans, and a
-//! consumer's filter (`PullMatcher`) can take milliseconds for each if it has a long SQL expression.
+//! consumer's filter (`PullMatcher`) with a long SQL expression can take milliseconds for each message.
 
 use bytes::Bytes;
 use minimq_protocol::message::RecordRef;

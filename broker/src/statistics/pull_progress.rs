@@ -1,8 +1,8 @@
 //! How far a group has pulled from a queue, and which messages its filters have dropped on the way.
 //!
 //! Some consumers commit their offset only after receiving a message. If the filter drops all new messages, the
-//! committed offset stays in front of them, and the group seems to have an ever older backlog. Lag statistics therefore
-//! skip the dropped ranges recorded here.
+//! committed offset stays below them, and the group's backlog seems to grow ever older. Lag statistics therefore skip
+//! the dropped ranges recorded here.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -19,7 +19,7 @@ pub(crate) struct PullProgress {
 /// The queue offsets of two runs of consecutive dropped messages. Other runs are forgotten.
 ///
 /// For example, the group has committed offset 10, the filter drops 10..50, delivers 50, and drops 51..90. Until
-/// message 50 is committed, the lag must skip the earlier run, and afterwards the latest one.
+/// message 50 is committed, the lag must skip 10..50, and afterwards 51..90.
 #[derive(Debug, Default)]
 struct DroppedRuns {
     latest: Range<i64>,

@@ -1,5 +1,5 @@
-//! Ends transactions, by commit or rollback (`EndTransactionProcessor` of RocketMQ 4.9.8). Ending one appends an op
-//! message, and a commit also appends the real message.
+//! Ends transactions, by commit or rollback (`EndTransactionProcessor` of RocketMQ 4.9.8). Ending a transaction appends
+//! an op message, and a commit also appends the real message.
 //!
 //! Only the first end of a transaction takes effect, and a later one is refused if it contradicts the first. The
 //! broker's tables record only that a transaction has ended, not how. So a rollback's op message gets a message key,
@@ -149,8 +149,8 @@ fn plan(
 }
 
 /// Whether the request's message id matches this half message. The offsets alone are not enough: after a failover that
-/// lost messages, another half message may have them. A gRPC client must send the message's unique key. A remoting
-/// client may also send no id, or the id that encodes the log offset.
+/// lost messages, another half message may have the same offsets. A gRPC client must send the message's unique key. A
+/// remoting client may also send no id, or the id that encodes the log offset.
 fn matches_id(half: &MessageView, log_offset: i64, id: &str, is_grpc_client: bool) -> bool {
     match half.unique_key() {
         Some(key) if key == id => true,
@@ -380,7 +380,7 @@ fn end_duplicate(
 }
 
 impl RepeatedEnd {
-    /// Waits until the first end is durable, and then refuses this one if it is the opposite. `permits` limits
+    /// Waits until the first end is durable, and then refuses this end if it contradicts the first. `permits` limits
     /// concurrent searches of the index.
     pub(crate) async fn check(
         self,

@@ -25,7 +25,7 @@ pub(super) const QUEUE: i32 = 0;
 /// How long a commit or rollback waits for the newest half messages to be indexed in their consume queue.
 const DISPATCH_WAIT: Duration = Duration::from_secs(2);
 const OP_TAG: &str = "d";
-/// A property of a copy: when the transaction started, if that differs from the message's born time.
+/// A property of a half message's copy: the transaction's start time, if that differs from the message's born time.
 pub(crate) const STARTED_MS_PROPERTY: &str = "TRANSACTION_BEGUN_MS";
 pub(super) const BATCH: usize = 32;
 
@@ -99,8 +99,8 @@ pub(super) fn refuse_deleted_topic(
     Err(Refusal::new(response::TOPIC_NOT_EXIST, remark))
 }
 
-/// If retention has deleted the original half message, which was at `log_offset`, finds its current copy. `None` if the
-/// original is still there, or has no pending copy.
+/// If retention has deleted the original half message at `log_offset`, finds its current copy. `None` if the original
+/// is still there, or has no pending copy.
 pub(super) fn find_copy_of_deleted_half(
     transactions: &Transactions,
     log_offset: i64,

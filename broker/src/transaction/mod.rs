@@ -1,14 +1,14 @@
 //! Transactions (`TransactionalMessageServiceImpl` of RocketMQ 4.9.8). A half message is stored in
 //! `RMQ_SYS_TRANS_HALF_TOPIC`, where consumers do not see it. A commit stores it again under its own topic.
 //!
-//! A *round* scans the half messages in order, and checks those that have not ended and are older than their *immunity
-//! time*. The queue is append-only, so a message that a later round must see again is *requeued*: copied to the end of
-//! the queue. After too many checks it is *discarded* to `TRANS_CHECK_MAX_TIME_TOPIC`, from where an operator can
-//! resume it.
+//! A *round* scans the half messages in order, and checks those that have not ended. A message is not checked during
+//! its *immunity time*, which gives the producer time to end the transaction. The queue is append-only, so a message
+//! that a later round must see again is *requeued*: copied to the end of the queue. After too many checks it is
+//! *discarded* to `TRANS_CHECK_MAX_TIME_TOPIC`, from where an operator can resume it.
 //!
-//! A transaction can thus have several copies, and the producer may answer for any of them. It is identified by
-//! `original_offset`, the queue offset of its first half message, which copies and op messages carry as their `Origin`.
-//! So that it ends only once, the journal records the ended transactions.
+//! A transaction can thus have several copies, and the producer may answer for any of them. A transaction is identified
+//! by `original_offset`, the queue offset of its first half message. Copies and op messages carry that offset as their
+//! `Origin`. The journal records the ended transactions, so that each ends only once.
 
 mod asker;
 mod decide;
@@ -54,6 +54,7 @@ pub(crate) struct Transactions {
     pub(crate) waiting: Arc<Waiting>,
     pub(crate) producers: Arc<dyn Producers>,
     pub(crate) repeats: Arc<dyn CommitDedup>,
+    /// The open transactions that cannot be checked, because no producer of their group is reachable.
     pub(crate) unasked: Mutex<unasked::UnreachableGroups>,
     pub(crate) stopping: CancellationToken,
 }
@@ -77,11 +78,11 @@ pub(crate) struct DuplicateTransactions {
 }
 
 pub(crate) trait Producers: Send + Sync {
-    /// Whether a producer that may be asked about this half message is connected.
+    /// Whether any connected producer may be asked about this half message.
     fn can_be_asked(&self, half: &MessageView) -> bool;
 
-    /// Asks one producer of the message's group for the transaction's outcome. `copy` and `properties` are the position
-    /// and the properties of the copy of `half` that was appended for this check. If no producer can be reached, the
-    /// next check round asks again.
+    /// Asks one producer of the message's group for the transaction's outcome. A copy of `half` was appended for this
+    /// check: `copy` is its position, and `properties` are its properties. If no producer can be reached, the next
+    /// check round asks again.
     fn ask(&self, half: &MessageView, properties: &PropertiesBuf, copy: &AppendResult);
 }

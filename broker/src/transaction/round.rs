@@ -4,7 +4,7 @@
 //! far.
 //!
 //! `begin_round` reads the op messages. `scan_next_batch` and `ask_producers` then alternate. Last, `finish` stores the
-//! positions in both queues as offsets of the group `CID_RMQ_SYS_TRANS`.
+//! positions in the half queue and the op queue as offsets of the group `CID_RMQ_SYS_TRANS`.
 //!
 //! Differences from 4.9.8:
 //!
@@ -63,7 +63,7 @@ struct Round {
     ops: Vec<(i64, Option<i64>)>,
     next_op: i64,
     next_half: i64,
-    /// The flush and replication that a copy needs before its producer is asked.
+    /// How durable a copy must be before its producer is asked.
     durability: Durability,
     /// Half messages whose producers are still to be asked, with the properties and the position of their copies.
     pending_checks: Vec<(MessageView, PropertiesBuf, AppendResult)>,
@@ -130,7 +130,7 @@ impl Transactions {
         let durability = self.log.capture_durability().allow_without_slave();
         // Only a master can lock the journal for writing.
         drop(self.log.journal.writer().ok()?);
-        // Producers cannot answer through a fence, and their transactions would use up their checks.
+        // A fenced site refuses the producers' answers, so the checks would be used up in vain.
         self.log.refuse_while_fenced().ok()?;
         let offsets_of = |topic: &str| {
             let min = reader.min_offset(topic, QUEUE).get();
@@ -327,8 +327,9 @@ impl Round {
                 return ScanControl::Continue;
             }
         }
-        // A failover may have lost the creation of the message's topic. The topic is recreated for messages that the
-        // former master stored. That must happen now, because a copy would look as if this master had stored it.
+        // A failover may have lost the creation of the message's topic. The topic is recreated only for messages that
+        // the former master stored. So do it before the message is copied, since a copy counts as stored by this
+        // master.
         if let Some((topic, queue_id)) = half::real_queue(message.properties()) {
             self.transactions
                 .metadata
@@ -350,9 +351,9 @@ impl Round {
         }
     }
 
-    /// Whether the message's transaction has ended. The table `ended_transactions` lacks those that ended under
-    /// RocketMQ or an earlier release, so op messages are consulted too: for this message, and for the original of
-    /// which it is a copy.
+    /// Whether the message's transaction has ended. The table `ended_transactions` lacks the transactions that ended
+    /// under RocketMQ or an earlier release. So this also looks for an op message, for this message or for its
+    /// original.
     fn has_ended(&self, message: &MessageView) -> bool {
         let original =
             half::numeric_property(message.properties(), property::TRAN_PREPARED_QUEUE_OFFSET);
@@ -517,7 +518,8 @@ impl Round {
         if self.next_half != half_before {
             offsets.commit(group, name::TRANS_HALF_TOPIC, QUEUE, self.next_half);
         }
-        // The next round must reread the op messages from the first one that ends a half message not yet scanned.
+        // The next round must reread the op messages, starting with the first whose half message has not been scanned
+        // yet.
         let first_needed = self
             .ops
             .iter()

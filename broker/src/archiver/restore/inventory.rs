@@ -50,7 +50,7 @@ impl Inventory {
         let topic_log_end = |stored: &StoredTopic| {
             let manifest_end = stored.manifest.as_ref().map_or(0, |manifest| {
                 // A manifest can refer to offsets beyond the existing objects: the end of its last recorded segment,
-                // and the offsets below which messages are hidden, deleted for good, or skipped by the upload.
+                // its low watermark, `gone_below` and `skipped_to`.
                 let last = manifest.boundary_segments.last().map_or(0, |last| last.to);
                 last.max(manifest.low_watermark.below)
                     .max(manifest.gone_below)

@@ -136,7 +136,7 @@ impl Archiver {
     }
 
     /// Plans the restore of each topic, and reports the topics that are skipped. A manifest without settings marks a
-    /// deleted topic, and one with 0 hours a topic that is no longer archived.
+    /// deleted topic, and a manifest with 0 hours marks a topic that is no longer archived.
     async fn plan_topics(
         self: &Arc<Self>,
         inventory: Inventory,
@@ -191,7 +191,8 @@ impl Archiver {
         let retired = self.entry(topic).retired;
         let is_retired = |segment: &Segment| retired.contains_key(&segment.upload_id);
         // A removal retires all listed segments, so the newest must be retired. The outage may also have left uploads
-        // that were never listed, and so never retired. For those it is enough that they predate the topic's deletion.
+        // that were never listed, and so never retired. For those uploads it is enough that they predate the topic's
+        // deletion.
         last.is_some_and(is_retired)
             && stored.objects.iter().all(|object| {
                 is_retired(object)
@@ -304,8 +305,8 @@ impl Archiver {
             .iter()
             .flat_map(|(id, offsets)| manifest.losses.within(*id, 0..offsets.end));
         // `outdated` also has the segments that are restored unchanged, since they overlap themselves. Do not remove
-        // and add those again: removal briefly retires a segment, and a crash between two journal records could leave
-        // it marked for deletion.
+        // such a segment and add it again: removal briefly retires it, and a crash between two journal records could
+        // leave it marked for deletion.
         outdated.retain(|old| {
             segments
                 .binary_search_by_key(&(old.from, old.upload_id), |new| (new.from, new.upload_id))
@@ -336,17 +337,18 @@ impl Archiver {
         Ok(())
     }
 
-    /// For an archive that goes further than the store: makes the local queues continue after the archived offsets. For
-    /// example, if a local queue ends at 100 and the archive at 150, the next message must get offset 150. A queue
-    /// cannot skip offsets, so it drops its entries, which the archive has too, and restarts there.
+    /// Called if the archive has later messages than the store. Makes the local queues continue after the archived
+    /// offsets. For example, if a local queue ends at 100 and the archive at 150, the next message must get offset 150.
+    /// A queue cannot skip offsets, so it drops its entries and restarts at 150. The archive has the dropped messages
+    /// too.
     fn advance_queues_past_archive(&self, plan: &RestorePlan) -> Result<(), Refusal> {
         let topic = &plan.topic;
         let mut writer = self.log.writer()?;
         let mut queues = plan.queues.clone();
         let local = internal::next_offsets(&self.store, topic).into_iter();
         widen_ranges(&mut queues, local.map(|(id, next)| (id, next..next)));
-        // Record the log range whose messages are now read from the archive. It begins where an earlier restore's range
-        // did, else at the topic's last deletion, else at 0.
+        // Record the log range whose messages are now read from the archive. It begins at the start of an earlier
+        // restore's range, or else at the topic's last deletion, or else at 0.
         let mut deletions = self.store.queues().deleted_topics().into_iter();
         let deleted_below = deletions.find_map(|(name, below)| (*name == **topic).then_some(below));
         let start = self

@@ -44,7 +44,7 @@ pub(super) struct RestorePlan {
     /// The number of offsets that are in no segment and are not recorded as lost.
     pub(super) missing_messages: i64,
     pub(super) retention_hours: i64,
-    /// The archive goes further than the store's queues.
+    /// The archive has later messages than the store's queues.
     pub(super) is_archive_ahead: bool,
     pub(super) warnings: Vec<String>,
 }
@@ -125,8 +125,8 @@ impl Archiver {
         let manifest = &plan.manifest;
         let entry = self.entry(&plan.topic);
         objects.sort_unstable_by_key(|object| object.upload_id);
-        // The segments that the local store already lists, and whose objects exist. They win over objects that overlap
-        // them.
+        // The segments that the local store already lists, and whose objects exist. Other objects that overlap them are
+        // left out.
         let listed_segments = Vec::from_iter(
             entry
                 .segments
@@ -148,9 +148,9 @@ impl Archiver {
             .map(|object| object.to)
             .max();
         objects.retain(|object| {
-            // When a broker takes over an archive, it marks the previous owner's segments beyond its own history as
-            // abandoned, with the log offset at which the two histories fork. Once the new owner has archived past that
-            // offset, its messages replace the abandoned ones.
+            // When a broker takes over an archive, the previous owner may have uploaded segments beyond the end of the
+            // new owner's list. These are marked as abandoned, with that end as `fork_offset`. Once the new owner has
+            // archived past that offset, its messages replace the abandoned ones.
             let is_replaced = manifest
                 .abandoned
                 .get(&object.upload_id)
@@ -164,8 +164,8 @@ impl Archiver {
         objects
     }
 
-    /// Going from newest to oldest, takes each candidate that ends, in the log and in all queues, before the previously
-    /// chosen segment begins.
+    /// Goes through the candidates from newest to oldest. Takes each that ends before the previously chosen segment
+    /// begins, both in the log and in all queues.
     async fn choose_segments(
         &self,
         plan: &mut RestorePlan,
@@ -178,7 +178,7 @@ impl Archiver {
                 let queues = nonempty_queues(&description);
                 if let Some(newer_segment) = plan.segments.last() {
                     // Where each queue begins in the segments chosen so far. `None` compares below every offset, so a
-                    // candidate with messages in a queue that those segments do not know is skipped too.
+                    // candidate is also skipped if it has a queue that those segments lack.
                     let newer_start = |id| plan.queues.get(id).map(|later| later.start);
                     if newer_segment.from < description.segment.to
                         || queues
@@ -203,8 +203,8 @@ impl Archiver {
         }
         plan.segments.reverse();
         // The restore must know where the queues end, or new messages would reuse archived offsets. The newest object
-        // says that, but was skipped above if it is damaged. The manifest can stand in only if the last segment that it
-        // records (in `boundary_segments`) reaches as far. Otherwise refuse.
+        // has the ends, but was skipped above if it is damaged. The manifest can supply them only if its last segment
+        // (in `boundary_segments`) reaches as far as that object. Otherwise refuse.
         let known_end = plan
             .segments
             .iter()
@@ -291,11 +291,11 @@ impl Archiver {
         for queue in self.store.queues().of_topic(name) {
             let id = queue.queue_id();
             let archived_end = plan.queues.get(&id).map_or(0, |offsets| offsets.end);
-            // The two have diverged if each has messages beyond the other's end.
+            // Store and archive have diverged if each has messages beyond the other's end.
             let mut has_diverged =
                 plan.is_archive_ahead && queue.max_offset() > archived_end.max(queue.min_offset());
-            // They have also diverged if, at the last queue offset that both have, the local message is newer than the
-            // archived one or has another log offset.
+            // They have also diverged if they differ at their last common queue offset: the local message is newer than
+            // the archived one, or has another log offset.
             let last_shared = queue.max_offset().min(archived_end) - 1;
             if let Some(stored_ms) =
                 TieredQueue::of(&self.store, name, id).local_time(last_shared)?

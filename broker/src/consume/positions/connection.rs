@@ -10,6 +10,7 @@ use super::history::{History, Jump};
 /// If a connection uses more queues, its state is cleared, and it is then treated like a new connection.
 const MAX_QUEUES_REMEMBERED: usize = 1 << 16;
 
+/// The state of one group's reads of one queue on a connection.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct QueueRead {
     /// The queue's history when the consumer last got or sent a valid offset.

@@ -73,6 +73,7 @@ pub(crate) enum Redirect {
     Move(i64),
 }
 
+/// A redirection of a consumer from one offset to another, and whether the consumer has followed it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Jump {
     from: i64,

@@ -53,6 +53,7 @@ pub(crate) struct Pulls {
     pub(crate) metadata: Arc<Metadata>,
     pub(crate) positions: Arc<Positions>,
     pub(crate) filters: Arc<Filters>,
+    /// The long polls that wait for messages.
     pub(crate) held: Arc<HeldPulls>,
     pub(crate) quotas: Arc<Quotas>,
     pub(crate) waiting_for_archive: AtomicUsize,

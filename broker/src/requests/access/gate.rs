@@ -23,13 +23,13 @@ use crate::services::Broker;
 
 use super::messages;
 
-/// The fast path for sends: parses and authorises a frame in the common send format. After `None`, the frame takes the
-/// general path through `check`, which reports the reason of any refusal.
+/// The fast path for sends: parses and authorises a frame in the common send format. If this returns `None`, the frame
+/// takes the general path through `check`, which reports the reason of any refusal.
 pub fn allowed_send(control: &AccessControl, peer: IpAddr, frame: &Bytes) -> Option<UsualSend> {
     allowed_send_from(control, peer.into(), frame)
 }
 
-/// Like [`allowed_send`], but `source` may also name the client for which a proxy's gateway relays the request.
+/// Like [`allowed_send`], but if a proxy's gateway relays the request, `source` also names the gateway's client.
 pub(crate) fn allowed_send_from(
     control: &AccessControl,
     source: Source,

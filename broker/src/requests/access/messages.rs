@@ -1,6 +1,6 @@
 //! Authorises requests that refer to messages by log offset, id or receipt handle, by looking up the messages' real
 //! topics. This cannot be left to the handlers: a former master forwards requests to the new master under its own
-//! signature, so the client's rights must be checked before that.
+//! signature, so the client's rights must be checked before the forwarding.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ use crate::consume::receive::MAX_ACKS_PER_REQUEST;
 use crate::log::records::log_offset;
 use crate::services::Broker;
 
-/// How long a request waits until a message that was just sent is in its queue.
+/// How long a request waits for a newly sent message to reach its consume queue.
 const DISPATCH_WAIT: Duration = Duration::from_secs(1);
 
 /// Requires `level` on the messages that `command` refers to. Request codes that are not listed here pass: their
@@ -137,8 +137,8 @@ fn read_message(
     .ok_or_else(|| message_not_found(log_offset, ""))
 }
 
-/// Waits briefly for the record on a broker that forwards sends, since it may not have replicated the message from the
-/// master yet.
+/// On a broker that forwards sends, waits briefly for the record, which may not have been replicated from the master
+/// yet.
 fn wait_for_replication(broker: &Broker, log_offset: i64) {
     if broker.forwarding.open_since().is_some()
         || broker.config.get().is_slave() && broker.role.uses_elections()

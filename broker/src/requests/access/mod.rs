@@ -123,7 +123,7 @@ fn acl_settings(config: &BrokerConfig) -> AclSettings {
     }
 }
 
-/// The warning at a start without access control. There is none while only this machine can reach the port.
+/// The warning to log when the broker starts without access control. `None` if only this machine can reach the port.
 fn open_access_warning(config: &BrokerConfig) -> Option<&'static str> {
     let is_exposed = config.bind_ip().is_ok_and(|ip| !ip.is_loopback());
     is_exposed.then_some(

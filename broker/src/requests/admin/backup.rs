@@ -1,5 +1,5 @@
-//! The handlers with which `mqadmin backup` and a standby copy the commit log and the users. A backup must include a
-//! snapshot, so that the tables can be restored.
+//! The handlers with which `mqadmin backup` and a standby copy the commit log and the users. A *standby* is a copy at a
+//! second site, kept up to date continuously. A backup must include a snapshot, so that the tables can be restored.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -24,9 +24,10 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 struct CopyRange {
     first: i64,
     end: i64,
-    /// All that was acknowledged by this time lies below `end`.
+    /// Every record that was acknowledged by this time lies below `end`.
     time: i64,
-    /// If not, a failover may truncate the end of the range, and no later copy could continue this one.
+    /// Whether the log is confirmed up to `end`. If not, a failover may truncate the range, and no later copy could
+    /// continue this one.
     is_confirmed: bool,
 }
 
@@ -81,15 +82,16 @@ pub(crate) fn begin(broker: &Arc<Broker>, request: &Command) -> Handled {
         time: broker.clock.now_ms(),
     };
     let mut answer = success(request).with_header(&header);
-    // This is no refusal. The last member of a set never learns that its last records were confirmed, yet their
-    // producers may have been acknowledged, so those records belong in a backup that rescues it.
+    // Only flag an unconfirmed end, and do not refuse. The last surviving member of a set never learns that its last
+    // records were confirmed. Their producers may have been acknowledged all the same, so the backup must include those
+    // records.
     if !range.is_confirmed && broker.role.uses_elections() {
         answer.ext.push(UNCONFIRMED_FIELD, "true");
     }
     Ok(answer.with_body(compressed_queue_list(broker, range.first)?))
 }
 
-/// Tells a standby what to copy, and notes how far it has come.
+/// Tells a standby what to copy, and records how far it has copied.
 pub(crate) fn follow(broker: &Arc<Broker>, request: &Command) -> Handled {
     let not_yet = |why| Refusal::unavailable(RefusalKind::NotMaster, why);
     if broker.config.get().is_slave() || broker.log.awaits_messages() {
@@ -104,7 +106,8 @@ pub(crate) fn follow(broker: &Arc<Broker>, request: &Command) -> Handled {
         broker.log.standby.record_copy(time);
     }
     let mut range = LogRange::default();
-    // Read before the end of the log, which the fence makes final.
+    // A fenced site accepts no more messages, because the standby takes over. Read that flag first, so that the log's
+    // end is final if the flag is set.
     range.is_fenced = broker.log.catch_up.is_fenced();
     if range.is_fenced {
         broker.log.journal.writer()?.write_buffered()?;
@@ -115,11 +118,12 @@ pub(crate) fn follow(broker: &Arc<Broker>, request: &Command) -> Handled {
         time,
         is_confirmed,
     } = range_to_copy(broker)?;
-    // A master without a lease may have a successor, and would call the standby current while it lacks messages.
+    // A master without a lease may have been replaced. It would then tell the standby that its copy is complete,
+    // although the new master has more messages.
     if !is_confirmed || !broker.replication.is_in_touch() {
         return Err(not_yet("the slaves have not confirmed the end of the log"));
     }
-    // With `ASYNC_FLUSH`, a power cut could otherwise take from the master what the standby has.
+    // With `ASYNC_FLUSH`, a power cut could otherwise make the master lose records that the standby has copied.
     if broker.store.log().flushed_offset().get() < end {
         broker.store.log_store().flush()?;
     }
@@ -129,7 +133,8 @@ pub(crate) fn follow(broker: &Arc<Broker>, request: &Command) -> Handled {
     range.set = broker.identity.name.to_string();
     range.file_size = broker.store.log().file_size();
     range.has_standby = broker.log.has_standby();
-    // Each deletion has a higher log offset than the one before.
+    // Each deletion of a topic has a higher log offset than the one before, so the highest offset shows the standby
+    // whether there are new deletions.
     let deletions = broker.store.queues().deleted_topics().into_iter();
     range.deletions = deletions.map(|(_, below)| below).max().unwrap_or(0);
     let users = broker

@@ -60,8 +60,8 @@ fn derived_keys(broker: &Broker) -> Vec<(&'static str, String)> {
     if keys.broker_ip2.is_none() {
         found.push(("brokerIP2", host(&broker.identity.ha_address)));
     }
-    // The exported configuration has a `haListenPort`, but the broker ignores that setting. Append the real port; the
-    // last line of a key wins.
+    // The exported configuration has a `haListenPort`, but the broker ignores that setting. Append the real port; of
+    // several lines with one key, the last one counts.
     let port = broker.identity.ha_address.rsplit(':').next();
     found.push(("haListenPort", port.unwrap_or_default().to_owned()));
     if keys.rocketmq_home.is_none() {

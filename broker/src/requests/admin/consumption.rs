@@ -52,8 +52,8 @@ fn add_progress(
                 .count_deleted(GroupQueue::new(group, topic, queue_id));
         }
         let backlog = broker.positions.backlog(group, topic, queue_id);
-        // Tools compute the lag as the queue's end minus the consumer offset. Report the offset that makes this equal
-        // the backlog.
+        // Tools compute the lag as the queue's end minus the consumer offset. Report the offset for which that
+        // difference equals the backlog.
         let consumed = backlog.end - backlog.messages;
         let last_store_time = (consumed > 0)
             .then(|| store_time(broker, topic, queue_id, consumed - 1))
@@ -203,7 +203,8 @@ pub(crate) fn topic_stats(broker: &Arc<Broker>, request: &Command) -> Handled {
 }
 
 /// Returns, for each queue, the lowest offset of all groups except the excluded ones. Offsets before the queue's start
-/// are ignored. As in RocketMQ, the result is `i64::MAX` if it is higher than the offset of the compared group.
+/// are ignored. As in RocketMQ, an offset is replaced by `i64::MAX` if it is higher than the offset of the compared
+/// group.
 pub(crate) fn correction_offsets(
     broker: &Arc<Broker>,
     request: &Command,

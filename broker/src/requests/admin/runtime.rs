@@ -48,8 +48,7 @@ pub(crate) fn runtime_info(broker: &Arc<Broker>, request: &Command) -> Handled {
 /// How long a group's lost messages are reported after its last loss.
 const LOSS_REPORT_PERIOD_MS: i64 = 24 * 3_600_000;
 
-/// Lower bound of the log's age when its average growth is computed, so that the first messages do not give a huge
-/// rate.
+/// The log's average growth is computed with at least this age, so that the first messages do not give a huge rate.
 const MIN_LOG_AGE_MS: i64 = 60_000;
 
 #[derive(Default)]
@@ -236,7 +235,7 @@ impl StatsTable {
         }
     }
 
-    /// Adds what tools need to tell how long the free space lasts.
+    /// Adds the values from which tools estimate how long the free space will last.
     fn add_log_growth(&mut self, broker: &Broker) {
         let (store, config) = (&broker.store, broker.config.get());
         if let Some(room) = room_below_disk_limit(store) {
@@ -268,7 +267,7 @@ impl StatsTable {
         }
     }
 
-    /// RocketMQ reports the queues of its thread pools. mini-MQ has none, so they are always empty.
+    /// RocketMQ reports the queues of its thread pools. mini-MQ has no such pools, and reports empty queues.
     fn add_thread_pool_queues(&mut self, broker: &Broker) {
         let config = broker.config.get();
         let broker_config = &config.broker;

@@ -13,7 +13,8 @@ use super::super::outgoing::{FIRST_CONTACT_FIELD, FROM_SLAVE, HIDDEN_OFFSETS, TO
 
 pub(crate) fn all_topics(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let mut body = broker.topics.to_body();
-    // Also hide the topics that the cluster has moved away from this broker, which only keeps their messages.
+    // Also hide the topics that the catalog no longer assigns to this set. They stay in the table only for their stored
+    // messages.
     body.topic_config_table.retain(|name, topic| {
         rights.may_list([AccessLevel::List.on_topic(name)])
             && !broker.log.catch_up.is_unassigned(topic)
@@ -23,9 +24,9 @@ pub(crate) fn all_topics(broker: &Arc<Broker>, request: &Command, rights: &Right
 
 /// Returns the consumer offsets that the caller may see.
 ///
-/// Other masters add the field `TOPIC_LIST` to learn which groups consume those topics. Their answer is flagged if it
-/// may be incomplete: `FROM_SLAVE` if this broker is not the master, and `HIDDEN_OFFSETS` if access control removed
-/// entries.
+/// Other masters add the field `TOPIC_LIST` to learn which groups consume those topics. The answer to them is flagged
+/// if it may be incomplete: `FROM_SLAVE` if this broker is not the master, and `HIDDEN_OFFSETS` if access control
+/// removed entries.
 pub(crate) fn all_offsets(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     if request.ext.contains(FIRST_CONTACT_FIELD) {
         // Another master contacts this broker for the first time, and may be unknown here. Wake the task that discovers

@@ -82,7 +82,8 @@ fn refine_largest(mut estimates: Vec<&mut QueueEstimate>) {
     }
 }
 
-/// Counts over the same queues as `topic_stats`. An internal topic may have no settings.
+/// Counts the same queues as `topic_stats`. An internal topic may have no settings; its queues are then taken from the
+/// store.
 fn count_messages_and_queues(broker: &Broker, topic: &str) -> TopicUsage {
     let mut usage = TopicUsage::default();
     usage.rate = broker.stats.topic_tps(topic);

@@ -6,11 +6,11 @@
 //!    client's address.
 //! 2. The slave has no account, so the client's signature stays in place. The master checks the restored request as if
 //!    it came from the slave's address.
-//! 3. The slave has no account, and its master may run an earlier release that does not know the fields. None are
-//!    added.
+//! 3. The slave has no account, and its master may run an earlier release that does not know the fields. The slave then
+//!    adds no fields.
 //!
 //! IP white lists do not apply to a client behind a gateway. A `Source` has the address of a connection's peer and, if
-//! the peer claims to be a gateway, that of its client.
+//! the peer claims to be a gateway, the address of the gateway's client.
 
 use std::net::IpAddr;
 

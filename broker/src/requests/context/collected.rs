@@ -21,8 +21,9 @@ use super::pending_queues::PendingQueues;
 #[derive(Debug)]
 pub(crate) struct CollectedSends {
     pub(crate) requests: Vec<SendRequest>,
-    /// The last quota refusal of each interrupted queue (`send/quota.rs`).
+    /// The last quota refusal of each queue whose pipelined sends are being refused (`send/quota.rs`).
     pub(crate) interrupted: HashMap<u64, Exceeded>,
+    /// The order of the sends that wait in separate tasks, by topic.
     pub(crate) pending_queues: PendingQueues,
     pub(crate) buffers: StoreBuffers,
     pub(crate) pending_dispatch: PendingDispatch,
@@ -131,9 +132,9 @@ impl SendRequest {
     }
 }
 
-/// The account that pays for a send which has passed access control.
+/// The account whose quota is charged for a send. The send must have passed access control.
 pub(crate) fn account_of<'c>(control: &AccessControl, command: &'c Command) -> Option<&'c str> {
-    // The proxy has made this request for a gRPC SDK client, whose account pays.
+    // The proxy has made this request for a gRPC SDK client, whose account is charged.
     if command.ext.contains(SDK_PEER) {
         return command.header::<SdkCaller<'_>>().ok()?.access_key;
     }

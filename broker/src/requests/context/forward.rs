@@ -3,8 +3,9 @@
 //!
 //! A broker forwards in two cases:
 //!
-//! - It is passing, or has recently passed, the master role to a slave (a *handover*). `broker.forwarding` tracks
-//!   this *window*, which opens when the broker stops accepting messages and closes 40 s after it has become a slave.
+//! - It is passing, or has recently passed, the master role to a slave (a *handover*). `broker.forwarding` tracks that
+//!   period, the *window*. It opens when the broker stops accepting messages and closes 40 s after it has become a
+//!   slave.
 //! - It is a slave, and the name servers elect the masters. This needs no window, so it also covers a former master
 //!   that has restarted.
 //!
@@ -25,8 +26,8 @@ use super::client_fields::{Signing, wrap_forwarded};
 use crate::base::{Refusal, boot_time};
 use crate::services::Broker;
 
-/// A handover counts as failed once it has lasted this many hold times. Requests are then refused without waiting, so
-/// that producers have time to try another broker.
+/// A handover counts as failed once it has lasted this multiple of the hold time. Requests are then refused without
+/// waiting, so that producers have time to try another broker.
 const HOLDS_PER_HANDOVER: u32 = 2;
 const RETRY_BACKOFF: Duration = Duration::from_millis(20);
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
@@ -123,7 +124,7 @@ impl ForwardQueue {
 
 /// Whether this slave may answer a deletion with success and do nothing. Some tools send a deletion to the master and
 /// to every slave, and the master's deletion is replicated anyway. It is unsafe if the sender could have mistaken this
-/// broker for the master, because then nobody would delete.
+/// broker for the master, because then no broker would carry out the deletion.
 pub(crate) fn may_leave_to_master(broker: &Broker) -> bool {
     // That mistake is possible if masters are elected, if this broker was recently the master, or if the master is
     // unreachable.
@@ -132,7 +133,7 @@ pub(crate) fn may_leave_to_master(broker: &Broker) -> bool {
         && !*broker.master.watch_unreachable().borrow()
 }
 
-/// Whether this is a slave that can forward to an elected master, which is reachable or has been unreachable only
+/// Whether this slave can forward to an elected master. The master must be reachable, or have been unreachable only
 /// briefly.
 fn is_slave_of_elected_master(broker: &Broker) -> bool {
     broker.config.get().is_slave()
@@ -177,7 +178,7 @@ fn is_offset_query(request: &Command) -> bool {
     request.code == request::QUERY_CONSUMER_OFFSET
 }
 
-/// A connection to the master. That is this broker again if the handover was called off.
+/// A connection to the master. If the handover was called off, the master is this broker itself.
 async fn connect_to_master(broker: &Broker) -> Option<Connection> {
     let address = match (
         broker.config.get().is_slave(),
@@ -226,8 +227,8 @@ async fn forward_batch(
             |answer| *answer,
         );
         let must_retry = if is_offset_query(&request) {
-            // Retry a query that has failed, or that follows a request which is being retried. A new master answers
-            // queries while it still refuses commits, so the query could overtake an earlier commit.
+            // Retry a query if it has failed, or if an earlier request awaits a retry. A new master answers queries
+            // while it still refuses commits, so the query could overtake an earlier commit.
             !to_retry.is_empty()
                 || !matches!(answer.code, response::SUCCESS | response::QUERY_NOT_FOUND)
         } else {

@@ -44,7 +44,7 @@ pub(crate) struct RequestContext<'r, 'a> {
     pub(crate) broker: &'r Arc<Broker>,
     pub(crate) session: &'r mut Session,
     pub(crate) answers: &'r mut Answers<'a>,
-    /// The sender's rights. Those on the resources that the request names have already been checked.
+    /// The sender's rights. They have already been checked for the resources that the request names.
     pub(crate) rights: Rights,
 }
 
@@ -165,7 +165,7 @@ pub(crate) fn success(request: &Command) -> Command {
     Command::response_to(request, response::SUCCESS)
 }
 
-/// Success with the remark that RocketMQ gives where a handler sets only the code.
+/// A success answer with the remark that RocketMQ sends if a handler sets only the code.
 pub(crate) fn success_default_remark(request: &Command) -> Command {
     success(request).with_remark("not set any response code")
 }

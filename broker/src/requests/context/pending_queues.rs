@@ -5,8 +5,8 @@
 //! remove messages, such as the recall of a timed message. A resend of a removed message is not a duplicate, so the
 //! removal must take effect first.
 //!
-//! A queue holds no requests, only their completion signals. For example, with the arrivals recall R1, send S1, recall
-//! R2, send S2, the ticket of S1 waits for R1, and that of S2 for S1 and R2.
+//! Each topic with such waits has a *pending queue*. It holds no requests, only their completion signals. For example,
+//! with the arrivals recall R1, send S1, recall R2, send S2, S1 waits for R1, and S2 waits for S1 and R2.
 
 use std::collections::BTreeMap;
 
@@ -16,6 +16,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::services::Broker;
 
+/// One connection's pending queues, by topic.
 #[derive(Debug, Default)]
 pub(crate) struct PendingQueues(BTreeMap<String, PendingQueue>);
 
@@ -86,9 +87,8 @@ impl PendingQueues {
     }
 
     /// Called before the connection's next batch of sends. New sends must join a topic's queue as long as it exists, so
-    /// a busy producer would keep it alive forever. Once the causes of the wait are gone (the removals are done and the
-    /// window is loaded), this waits for the queue's last send, and removes the queue. Queues that are still blocked
-    /// are left alone.
+    /// a busy producer would keep it alive forever. So once the removals are done and the window is loaded, this
+    /// function waits for the queue's last send, and removes the queue. Queues that are still blocked are left alone.
     pub(crate) async fn drain(&mut self, broker: &Broker) {
         for (topic, queue) in &self.0 {
             if let Some(last_send) = &queue.last_send

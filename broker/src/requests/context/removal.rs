@@ -1,5 +1,5 @@
-//! Delays the answer to a topic's purge or deletion until the topic's manifest in the archive records it. Until then, a
-//! restore from the archive would bring the messages back.
+//! Delays the answer to a topic's purge or deletion until the topic's manifest in the archive records that removal.
+//! Until then, a restore from the archive would bring the messages back.
 
 use std::sync::Arc;
 use std::time::Duration;

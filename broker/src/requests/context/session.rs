@@ -23,8 +23,8 @@ const VIP_LISTENER: usize = 1;
 pub(crate) struct Session {
     pub(crate) sends: CollectedSends,
     pub(crate) after_sends: Vec<RequestAfterSends>,
-    /// Requests of the current read that wait until the broker has caught up with the catalog. `None` if it is up to
-    /// date.
+    /// Requests of the current read that wait until the broker has caught up with the catalog. `None` if the broker has
+    /// caught up.
     pub(crate) awaiting_catalog: Option<Vec<Command>>,
     pub(crate) forwarded: ForwardQueue,
     pub(crate) pull_stats: GetCache,

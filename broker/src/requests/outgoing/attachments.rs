@@ -1,5 +1,5 @@
-//! Detects the attachments that other broker sets have and this one lacks. `consume/filters/missing.rs` says what
-//! follows from that.
+//! Detects the attachments that other broker sets have and this one lacks. `consume/filters/missing.rs` describes the
+//! consequences.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -19,8 +19,8 @@ const NAME_SERVER_TIMEOUT: Duration = Duration::from_secs(1);
 const BROKER_TIMEOUT: Duration = Duration::from_secs(2);
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Compares this broker's attachments with those of each other set, until it lacks none of them. That set is
-/// then *settled*, and not asked again, because admin tools send later changes to all brokers.
+/// Compares this broker's attachments with those of each other set, until this broker lacks none of that set's
+/// attachments. That set is then *settled*, and not asked again, because admin tools send later changes to all brokers.
 pub(crate) struct AttachmentCheck {
     filters: Arc<Filters>,
     peers: RemotePeers,
@@ -37,8 +37,8 @@ impl AttachmentCheck {
         }
     }
 
-    /// Keeps comparing. Once all known sets are settled and nothing is missing, waits for this broker's next
-    /// registration at the name servers, which may know more sets by then. Never returns.
+    /// Keeps comparing. Once all known sets are settled and nothing is missing, waits until this broker next registers
+    /// with the name servers. They may know more sets by then. Never returns.
     pub(crate) async fn compare_repeatedly(mut self, registration: &Registration) {
         let mut seen = registration.registered.get();
         loop {

@@ -28,7 +28,8 @@ use crate::clients::FilterServerRegistry;
 use crate::consume::filters::{Evaluation, EvaluationError, FilterRunner, NO_SERVER, Purpose};
 use crate::state::ActiveAttachment;
 
-/// How long an evaluation retries to find a usable filter server. RocketMQ's clients allow 10 s or more for a pull.
+/// How long an evaluation keeps trying to find a usable filter server. RocketMQ's clients allow 10 s or more for a
+/// pull.
 const SERVER_WAIT: Duration = Duration::from_secs(3);
 
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
@@ -85,8 +86,8 @@ impl FilterRunner for ConnectedFilterServers {
     }
 
     /// Loads a module into all filter servers, blocking the thread. Without an attachment they only compile it, which
-    /// validates it. Returns whether at least one has loaded it. Fails if any refuses it or is still compiling, or if
-    /// none answers and the first has timed out.
+    /// validates it. Returns whether at least one has loaded it. Fails if any server refuses the module or is still
+    /// compiling it. Also fails if no server answers, and the first call has timed out.
     fn load_everywhere(
         &self,
         attachment: Option<&FilterAttachment>,
@@ -241,7 +242,7 @@ pub(super) async fn load(
         registry.set_module_processed(server, &attachment.hash, answer.code != STILL_COMPILING);
     }
     // The filter is an expression, and the server has refused it. The broker has already validated the expression, so
-    // the server is of an older release. Its own error (an empty module, or unknown syntax) would mislead, so add
+    // the server must run an older release. Its error (an empty module, or unknown syntax) would be misleading, so add
     // advice.
     if answer.code != response::SUCCESS
         && attachment.and_then(FilterAttachment::expression).is_some()

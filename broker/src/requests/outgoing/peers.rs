@@ -63,7 +63,7 @@ pub(crate) struct RemotePeers(pub(crate) Client);
 
 pub(super) struct Attachments {
     pub(super) visible: Vec<FilterAttachment>,
-    /// How many more there are, which this broker's account may not see.
+    /// The number of further attachments, which this broker's account may not see.
     pub(super) hidden: usize,
 }
 

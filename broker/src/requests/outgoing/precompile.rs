@@ -48,7 +48,8 @@ pub(crate) fn compiling_modules(
 }
 
 /// The hashes of the modules to precompile: the attached ones, and then each filter's newest version, which is likely
-/// to be attached next. If they exceed a server's cache, small ones are left out, since they compile quickly.
+/// to be attached next. If there are more than a server's cache holds, small ones are left out, since they compile
+/// quickly.
 fn needed_modules(deployed: &DeployedFilterTable) -> Vec<String> {
     let all_attached = deployed.all_attached();
     let attached = BTreeSet::from_iter(

@@ -1,14 +1,16 @@
 //! Finds the *readers* of each topic, the groups that consume it at other broker sets. `consume/positions/new_sets.rs`
-//! says why, and how a group that was mistaken for a new one is rewound. The task runs *discovery rounds*:
+//! says why they matter, and how a group that was mistaken for a new one is rewound. The task runs *discovery rounds*:
 //!
 //! 1. `find_sets` gets the other broker sets from the name servers.
-//! 2. `ask_sets` asks them for the readers, and *adopts* these: gives them offsets at the beginning of the queues here.
-//! 3. `publish` tells the handlers of offset requests, through `positions.new_sets`, about which topics all sets have
-//!    answered. On the other topics, every group without offsets starts at the beginning.
+//! `ask_sets` asks those sets for their readers, and *adopts* each reader: gives it offsets at the beginning of the
+//! queues here.
+//! 3. `publish` stores in `positions.new_sets` the topics about which all sets have answered, for the handlers of
+//!    offset requests. On the other topics, every group without offsets starts at the beginning.
 //!
 //! Each set is asked about each topic once, as early as possible: a group that appears after the answer really is new,
-//! and chooses its own start. The list of pending topics is not persisted, so a new master asks again. The first
-//! request to a set is a *greeting*, which tells that set about this one and makes it run its own discovery.
+//! and chooses its own start. A topic is *pending* until a set has answered about it. That state is not persisted, so a
+//! new master asks again. The first request to a set is a *greeting*, which makes that set run its own discovery and
+//! find this one.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
@@ -76,7 +78,7 @@ struct OtherSet {
 
 struct Discovery<'a> {
     client: DiscoveryClient<'a>,
-    /// This master's application topics, each with whether it is readable.
+    /// This master's application topics. The value says whether the topic is readable.
     topics: BTreeMap<String, bool>,
     topic_changes: ChangeCursor,
     /// The broker's role when `topics` was last refreshed.
@@ -198,8 +200,9 @@ impl Discovery<'_> {
         true
     }
 
-    /// Tells the other masters about the groups that have started here. A set that misses this starts such a group when
-    /// the group first reads there, or at the beginning if the set restarts before.
+    /// Tells the other masters about the groups that have started here. A set that misses the announcement chooses the
+    /// group's start when the group first reads there. If that set has restarted by then, the group starts at the
+    /// beginning.
     async fn announce_starts(&self) {
         let DiscoveryClient { broker, peers } = self.client;
         let started = std::mem::take(&mut *broker.positions.new_sets.unannounced.lock());
@@ -260,7 +263,7 @@ impl Discovery<'_> {
         join_all(queries).await.into_iter().collect()
     }
 
-    /// A slave stores no offsets, so its list is empty.
+    /// Brings `topics` up to date. On a slave the list is empty, because a slave stores no offsets.
     fn refresh_topics(&mut self) {
         let broker = self.client.broker;
         let deleted_topics = &broker.positions.new_sets.deleted_topics;
@@ -363,8 +366,8 @@ impl OtherSet {
         !self.addresses.is_empty() || self.last_listed.elapsed() < MAX_ABSENCE
     }
 
-    /// Sends a greeting without topics, for a master that has none yet. Otherwise the other set would first learn of
-    /// this one much later, and could mistake it for an old set that had been unreachable.
+    /// Sends a greeting without topics, if this master has no topics yet. Otherwise the other set would learn of this
+    /// set only much later, and could mistake it for an old set that had been unreachable.
     async fn greet(&mut self, client: DiscoveryClient<'_>) {
         if !self.is_greeted
             && !client.broker.config.get().is_slave()
@@ -454,8 +457,8 @@ impl OtherSet {
         }
     }
 
-    /// Records that this set has answered about `topic`. From now on, this set cannot cause a rewind of a group that
-    /// has started on the topic here, even if the group later reads from this set.
+    /// Records that this set has answered about `topic`. A group that has started on the topic here is then never
+    /// rewound because of this set, even if it later reads from this set.
     fn mark_answered(
         &mut self,
         client: DiscoveryClient<'_>,
@@ -525,9 +528,9 @@ impl DiscoveryClient<'_> {
             .map_err(AdoptionError::Refused)
     }
 
-    /// Whether the group was mistaken for a new one here, and so may have skipped messages. That needs two things: it
-    /// started here before `set` had answered, and `set` already existed then. The evidence for the latter is a message
-    /// at `set` that is older than the group's start.
+    /// Whether the group was mistaken for a new one here, and so may have skipped messages. That is so if the group
+    /// started here before `set` had answered, and `set` already existed then. A message at `set` that is older than
+    /// the group's start proves that it existed.
     async fn has_skipped(
         self,
         set: &str,

@@ -42,9 +42,9 @@ const INDEX_TIMEOUT: Duration = Duration::from_secs(4);
 /// The time limit for the archive. It is short, because only a few admin requests may run at once, and this search
 /// occupies one of their slots.
 const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(1);
-/// The limit if the request names a topic that has archived messages.
+/// The time limit for the archive if the request names a topic with archived messages.
 const ARCHIVE_TIMEOUT_OF_ONE_TOPIC: Duration = Duration::from_secs(8);
-/// The index rounds times down by up to this.
+/// The index rounds times down by up to this much.
 const INDEX_RESOLUTION_MS: i64 = 1000;
 
 pub(crate) fn locate(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
@@ -79,8 +79,8 @@ impl Search<'_> {
         self.rights.allows([AccessLevel::Read.on_topic(topic)])
     }
 
-    /// The topics to search: the named topic or else all readable ones, the system topics for delayed and uncommitted
-    /// messages (`WAITING_TOPICS`), and all retry and dead-letter topics. The last two kinds hold messages of many
+    /// The topics to search: the named topic, or else all readable ones. The system topics for delayed and uncommitted
+    /// messages (`WAITING_TOPICS`) and all retry and dead-letter topics are always added. They hold messages of many
     /// topics, so their records are checked one by one later.
     fn topics(&self) -> Vec<String> {
         let mut others = self.broker.topics.names_where(|_| true);
@@ -93,7 +93,7 @@ impl Search<'_> {
         first.map(str::to_owned).chain(others).collect()
     }
 
-    /// The end of the period to search in `topic`. A message from the period may have failed after it, so there is no
+    /// The end of the period to search in `topic`. A message sent in the period may have failed later, so there is no
     /// end for retry and dead-letter topics, nor for `SCHEDULE_TOPIC`, where retries wait for their delay.
     fn end_ms(&self, topic: &str) -> i64 {
         if is_retry_or_dlq_topic(topic) || topic == name::SCHEDULE_TOPIC {
@@ -141,8 +141,8 @@ impl Search<'_> {
     }
 
     /// Searches the commit log, newest first. Returns the log offset below which the archive must be searched, normally
-    /// the log's start. If retention has meanwhile deleted records that this search has read, returns the offset of the
-    /// oldest of them, so that the archive does not report them again.
+    /// the log's start. Retention may meanwhile have deleted records that this search has read. The result is then the
+    /// offset of the oldest record read, so that the archive does not report any of them again.
     fn search_log(&mut self, topics: &[String]) -> Result<i64, Refusal> {
         let store = &self.broker.store;
         let candidates = self.candidates(topics)?;
@@ -263,7 +263,7 @@ impl Search<'_> {
     }
 }
 
-/// The index compares only hashes.
+/// Checks the key itself, because the index compares only hashes.
 fn has_key(record: &MessageView, key: &str) -> bool {
     let keys = record.keys().into_iter().flat_map(|keys| keys.split(' '));
     keys.chain(record.unique_key())

@@ -35,7 +35,7 @@ pub(super) struct RecordState<'r> {
     /// The group of a retry or a dead letter.
     pub(super) failed_group: Option<&'r str>,
     /// For a retry or a dead letter: the message's state in `failed_group`, as far as this record shows. If the message
-    /// has a newer record, that one's state counts instead.
+    /// has a newer record, the newer record's state counts instead.
     pub(super) state_after_failure: Option<Consumption>,
 }
 
@@ -195,7 +195,8 @@ fn progress(broker: &Broker, group: &str, record: &MessageView) -> Consumption {
             None => at_position(queue.cursor()),
         }
     });
-    // Any other group is judged by its consumer offset. Without one, it has consumed nothing in this queue.
+    // A group that does not receive is judged by its consumer offset. Without an offset, it has consumed nothing in
+    // this queue.
     let position = || broker.positions.known_position(group, topic, queue_id);
     pop_state.unwrap_or_else(|| at_position(position().unwrap_or(0)))
 }

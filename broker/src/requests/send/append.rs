@@ -62,7 +62,7 @@ pub(crate) async fn append_collected(
 /// Handles two rare cases before a batch is planned. Their futures are boxed to keep the task of every connection
 /// small.
 ///
-/// - Parked sends that nothing blocks any more get to finish, so that the new sends need not be parked behind them.
+/// Parked sends that are no longer blocked are awaited, so that the new sends need not be parked behind them.
 /// - With `quickFailover`, if the store refuses appends, a brief wait for slaves may avoid a refusal.
 async fn wait_until_ready(broker: &Broker, pending_queues: &mut PendingQueues) {
     if !pending_queues.is_empty() {
@@ -73,9 +73,9 @@ async fn wait_until_ready(broker: &Broker, pending_queues: &mut PendingQueues) {
     }
 }
 
-/// With `quickFailover`, a master often lacks slaves for just a moment: any stall lets their short lease expire, and a
-/// newly elected master has none yet. So sends wait for the slaves instead of failing, until `timings.master_wait`
-/// after the master began to refuse sends.
+/// With `quickFailover`, a master often lacks slaves for just a moment: any stall lets the slaves' short leases expire,
+/// and a newly elected master has no slaves yet. So sends wait for the slaves instead of failing. They stop waiting
+/// once the master has been refusing sends for `timings.master_wait`.
 async fn wait_for_slaves(broker: &Broker) {
     let Some(since) = broker.slaves.refusing_sends_since() else {
         return;

@@ -36,7 +36,7 @@ use super::edit::Edit;
 const REVISION_FIELD: &str = "usersRevision";
 /// How long the master may take. It waits for its disk and its slaves.
 const MASTER_TIMEOUT: Duration = Duration::from_secs(15);
-/// How long the change may then take to reach this slave.
+/// How long the change may take to reach this slave after the master's answer.
 const REPLICATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) fn change(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<(), Refusal> {
@@ -187,9 +187,9 @@ impl ClientChange<'_> {
         let durability = log.capture_durability().allow_without_slave();
         // The closure returns whether it has applied the request.
         let changed = catalog.change_users(|users, broker_accounts| {
-            // A repeat whose sender no longer has access succeeds without being applied: the first request may have
-            // revoked that access. Any other repeat is applied again, because a change made through another broker set
-            // may have undone the first request.
+            // If the sender of a repeat no longer has access, the repeat succeeds without being applied: the first
+            // request may have revoked that access. Any other repeat is applied again, because a change made through
+            // another broker set may have undone the first request.
             if local_users.is_repeat(hash)
                 && access::check(self.broker, self.address, self.request).is_err()
             {
