@@ -6,10 +6,10 @@
 //! - A *block* is a compressed run of one queue's records.
 //! - The *key table* maps the hash of a message key or of a log offset to the blocks that may contain the message. It
 //!   is split into *pages* by hash, so a lookup reads only one page.
-//! - The *index* locates the blocks and pages. It also has the end offset of each queue of the topic, even of one
-//!   without a record in the segment.
-//! - A topic's *manifest* is a small text object beside its segments, with its settings, its lost offsets and its *low
-//!   watermark*, below which messages have expired or were purged.
+//! - The *index* locates the blocks and pages. It also has the end offset of each of the topic's queues, even if the
+//!   queue has no record in the segment.
+//! - A topic's *manifest* is a small text object beside its segments, with its settings, the queue offsets of lost
+//!   messages, and its *low watermark*. Messages below that point have expired or were purged.
 //!
 //! | module | purpose |
 //! |---|---|

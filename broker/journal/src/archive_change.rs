@@ -7,8 +7,8 @@ use minimq_archive::{LowWatermark, QueueRange, Segment};
 
 use crate::change::{Change, Decoder, Encoder};
 
-/// Identifies the archive that the table describes. A broker set may write to an archive only
-/// if the archive's marker object holds this id.
+/// Identifies the archive that the table describes. An archive has a *marker*, an object with its owner's id. A broker
+/// set may write to the archive only if the marker holds this id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ArchiveOwner {
     pub id: u64,
@@ -67,19 +67,19 @@ pub enum ArchiveEdit {
     /// The messages below this low watermark were purged: unlike expired messages, they can never be recovered.
     Purged(LowWatermark),
     /// After a restore from a backup, the topic's messages in this range of log offsets were dropped from the local
-    /// consume queues, because the archive has them and newer messages too.
+    /// consume queues, because the archive has them, and also has newer ones.
     Restored(Range<i64>),
 }
 
 impl ArchiveEdit {
-    /// Converts edits to journal changes, and splits long lists. `max_queues` is the journal's size limit for one
-    /// change, as a number of queue offsets.
+    /// Converts edits to journal changes, and splits long lists. `max_queues` is the number of queue offsets that fit
+    /// into one change.
     pub fn to_journal_changes(
         topic: &str,
         edits: impl IntoIterator<Item = Self>,
         max_queues: usize,
     ) -> impl Iterator<Item = Change> {
-        // Allow half as many items, since they are larger than queue offsets.
+        // An item of these lists is larger than a queue offset, so allow only half as many.
         let parts = edits
             .into_iter()
             .flat_map(move |edit| edit.split(max_queues.div_ceil(2)));

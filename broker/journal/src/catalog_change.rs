@@ -10,8 +10,8 @@ pub enum CatalogCopyEdit {
     Remove(String),
     /// Marks the copy as having all entries of this catalog version.
     Complete(Version),
-    /// Empties the copy, because the set has left the catalog. Its settings stay in effect. Broker keys are therefore
-    /// kept: unlike topics and groups, they are stored nowhere else.
+    /// Empties the copy, because the set has left the catalog. The catalog's settings stay in effect. The entries with
+    /// broker configuration keys are therefore kept: unlike topics and groups, they are stored nowhere else.
     Clear,
 }
 

@@ -20,7 +20,8 @@ use crate::expiry_change::ExpiryEdit;
 use crate::group_change::{DroppedTopic, Fork, Jumps, LateStart, Seek};
 use crate::in_flight_change::{PendingRun, Step};
 
-/// Each timer of a block has one bit of a `u128`; the first timer has the lowest bit.
+/// Timers are grouped by queue offset into *blocks*. Each timer of a block has one bit of a `u128`; the first timer has
+/// the lowest bit.
 pub const TIMERS_PER_BLOCK: i64 = u128::BITS as i64;
 
 /// One change of one table. Changes are idempotent.
@@ -28,12 +29,12 @@ pub const TIMERS_PER_BLOCK: i64 = u128::BITS as i64;
 pub enum Change {
     /// A topic is created or changed. In all variants, the `DataVersion` is the table's version after the change.
     Topic(DataVersion, FullTopic),
-    /// A topic is deleted, with the offsets of all groups and the messages before this record.
+    /// A topic is deleted, together with all groups' offsets in it and all of its messages before this record.
     TopicDeleted(DataVersion, String),
-    /// Raises a topic's low watermark, below which its messages are expired or purged. The log offset 0 removes the
-    /// watermark of a deleted topic.
+    /// Raises a topic's low watermark, below which its messages are expired or purged. A watermark with log offset 0
+    /// instead removes the watermark, after the topic's deletion.
     LowWatermarkRaised(String, LowWatermark),
-    /// Changes the retention periods, or the corrections for a wrong clock, by which messages expire.
+    /// Changes what decides when messages expire: the retention periods, or the corrections for a wrong clock.
     Expiry(ExpiryEdit),
     /// Brings expired messages back: sets the low watermark of a topic, and of the listed queues, to these values.
     LowWatermarkLowered(String, LowWatermark),
@@ -64,16 +65,16 @@ pub enum Change {
         group: String,
         topic: Option<String>,
     },
-    /// Records that a group, taken for new, has started after a topic's first message. It is rewound if it turns out to
-    /// have read the topic at other brokers already; this change then removes the record.
+    /// Records that a group seemed new, and so has started after a topic's first message. If it turns out to have read
+    /// the topic at other brokers already, it is rewound, and another such change removes the record.
     LateStart(LateStart),
-    /// A group no longer subscribes to a topic for which it has offsets, or does so again.
+    /// A group no longer subscribes to a topic for which it has offsets, or subscribes to it again.
     DroppedTopic(DroppedTopic),
-    /// An operator has moved a group, or its consumers have followed.
+    /// An operator has moved a group's offsets, or its consumers have taken over the new offsets.
     Seek(Seek),
-    /// Records which messages a group has passed without getting them.
+    /// Records which messages a group has skipped.
     Jumps(Jumps),
-    /// The log goes on after the loss of its end.
+    /// The log has lost its end, and a master continues it from an earlier offset.
     Fork(Fork),
     /// A queue gets a lock holder, or loses it.
     Lock {
@@ -110,8 +111,8 @@ pub enum Change {
         topic: String,
         ends: Vec<(i32, i64)>,
     },
-    /// Marks timer messages as done. They are grouped by queue offset into blocks of 128, and `bits` has one bit for
-    /// each timer of a block. It applies to every block in `blocks`.
+    /// Marks timer messages as done. `bits` has one bit for each of the 128 timers of a block, and applies to every
+    /// block in `blocks`.
     TimersDone {
         blocks: Range<i64>,
         bits: u128,
@@ -334,7 +335,7 @@ impl Change {
                 let is_valid = 0 <= blocks.start
                     && blocks.start < blocks.end
                     && blocks.end < i64::MAX / TIMERS_PER_BLOCK;
-                // Only completely finished blocks may be stored as a range of several.
+                // A range may have several blocks only if all their timers are done.
                 let is_valid = is_valid && (bits == u128::MAX || blocks.end == blocks.start + 1);
                 is_valid.then_some(Self::TimersDone { blocks, bits })?
             }
@@ -397,7 +398,8 @@ impl Encoder<'_> {
         self
     }
 
-    /// Writes a varint: seven bits a byte, the lowest first. Offsets are small, and there may be millions.
+    /// Writes a varint: seven bits a byte, the lowest first. This saves space, since offsets are small numbers, and
+    /// there may be millions of them.
     pub(crate) fn number(&mut self, number: i64) -> &mut Self {
         let mut rest = number as u64;
         while rest >= 0x80 {

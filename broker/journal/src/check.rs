@@ -75,8 +75,8 @@ impl JournalCheck {
             .snapshot_offset
             .filter(|start| *start < log_start)
             .map(|_| Gap::of_deleted_snapshot(log_start));
-        // Recovery may have truncated a damaged journal record at the end of the log. That is a gap, unless the journal
-        // has records from that offset on again.
+        // Recovery may have truncated a damaged journal record at the end of the log. That is a gap, unless a journal
+        // record has since been written at or after that offset.
         let truncated = self
             .gap_file
             .lost_tail()

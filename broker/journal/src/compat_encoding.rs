@@ -15,17 +15,17 @@ use crate::group_change::{DroppedTopic, Fork, Jumps, LateStart, Seek};
 /// The reserved group whose offsets encode `QueueEnds`. In the snapshots of some earlier releases, the last change
 /// deletes this group's offsets again.
 pub const QUEUE_ENDS_GROUP: &str = "minimq.queueEnds";
-/// Each of these groups encodes the change of its name in an `OffsetsDeleted`.
+/// Each of these reserved groups stands for one kind of change, which is stored as an `OffsetsDeleted` of that group.
 const LATE_START_GROUP: &str = "minimq.lateStart";
 const DROPPED_TOPIC_GROUP: &str = "minimq.droppedTopic";
 const SEEK_GROUP: &str = "minimq.seek";
 const JUMPS_GROUP: &str = "minimq.jumps";
 const FORK_GROUP: &str = "minimq.fork";
-/// Prefix of the filter name in a `FilterDeleted` that encodes an `ExpiryEdit`.
+/// An `ExpiryEdit` is stored as a `FilterDeleted` whose filter name has this prefix.
 const EXPIRY_PREFIX: &str = "minimq.expiry ";
-/// Suffix of the topic name in a low watermark change that encodes `ArchiveEdit::Purged`.
+/// `ArchiveEdit::Purged` is stored as a `LowWatermarkRaised` whose topic name has this suffix.
 const PURGED_SUFFIX: &str = ".purged";
-/// Suffix of the topic name in an `ArchiveEdit::Deleted` that encodes `Skipped` or `Regained`.
+/// `Skipped` and `Regained` are stored as an `ArchiveEdit::Deleted` whose topic name has this suffix.
 const LOST_SUFFIX: &str = ".lost";
 
 /// The change to store instead of `change`. `None` if `change` is stored as it is.

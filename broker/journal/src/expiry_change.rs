@@ -1,4 +1,5 @@
-//! Changes of the terms by which the parts of the log expire. They are stored as text: see `compat_encoding`.
+//! Changes of the retention periods and clock corrections, which decide when each part of the log expires. They are
+//! stored as text: see `compat_encoding`.
 
 use crate::corrections::{Correction, Corrections};
 

@@ -4,7 +4,7 @@ use std::fmt;
 use std::fmt::Display;
 use std::ops::Range;
 
-/// Why a part cannot be applied.
+/// Why a part of the journal cannot be applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GapCause {
     Damaged,
@@ -18,8 +18,8 @@ pub enum GapCause {
 pub struct Gap {
     /// The log offset of the record; for a deleted snapshot, where the log begins.
     pub at: i64,
-    /// The end offset of the record, if known. It is unknown for a deleted snapshot, and for a missing record that was
-    /// noticed only because each journal record holds the offset of its predecessor.
+    /// The end offset of the record, if known. It is unknown for a deleted snapshot. It is also unknown for a missing
+    /// record, since the next journal record names only its start.
     pub end: Option<i64>,
     pub cause: GapCause,
 }

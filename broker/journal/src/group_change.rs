@@ -2,8 +2,7 @@
 
 use std::collections::BTreeSet;
 
-/// A topic in which a group has offsets, but to which it no longer subscribes. As a change, it sets or removes that
-/// entry.
+/// A group has offsets in a topic, but no longer subscribes to it. As a change, this sets or removes the table's entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DroppedTopic {
     pub group: String,
@@ -37,7 +36,7 @@ impl DroppedTopic {
     }
 }
 
-/// A group that was taken for new, and has started after the first message of a topic.
+/// A group that seemed new, and so has started after the first message of a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LateStart {
     pub topic: String,
@@ -45,7 +44,7 @@ pub struct LateStart {
     /// When the group started. Never `None` in the table: a change with `None` removes the entry, after
     /// the group has been rewound.
     pub at_ms: Option<i64>,
-    /// The other broker sets that have confirmed that the group had not read the topic there by `at_ms`.
+    /// The other broker sets that have confirmed that the group is new: it had not read the topic there by `at_ms`.
     pub confirming_sets: BTreeSet<String>,
 }
 
@@ -72,8 +71,8 @@ impl LateStart {
     }
 }
 
-/// The queues of a topic in which an operator has moved a group, and whose consumers have yet to follow. As a change,
-/// it adds queues to these, or removes some.
+/// An operator has moved a group's offsets in these queues, and the consumers have not taken over the new offsets yet.
+/// As a change, this adds queues to the table's entry, or removes some.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Seek {
     pub group: String,
@@ -103,7 +102,8 @@ impl Seek {
     }
 }
 
-/// A group has jumped in some queues of a topic, by a seek or by its choice of a start.
+/// A group's offsets have jumped in some queues of a topic, because an operator moved them or the group chose where to
+/// start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Jumps {
     pub group: String,
@@ -145,8 +145,8 @@ impl Jumps {
     }
 }
 
-/// A point from which a master has continued a log that had once been longer. Consumers may have read the lost
-/// messages, whose queue offsets are now given to others.
+/// The log has lost its end, and a master has continued it from this point. Consumers may have read the lost messages,
+/// whose queue offsets are now given to new messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fork {
     pub log_offset: i64,

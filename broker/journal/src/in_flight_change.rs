@@ -13,8 +13,8 @@ pub struct PendingRun {
     pub group_hash: u32,
     /// The consumer for which the broker renews the invisibility time; 0 for none. Not persisted.
     pub holder: u32,
-    /// When the run was last delivered; 0 for never. All receipt handles of that delivery carry this time, also the
-    /// renewed ones.
+    /// When the run was last delivered; 0 for never. All receipt handles of that delivery carry this time, even after a
+    /// renewal.
     pub delivered_ms: i64,
     /// The run may be delivered after this time.
     pub due_ms: i64,
@@ -48,6 +48,6 @@ pub enum Step {
         attempts: u32,
         holder: u32,
     },
-    /// Ends these messages, for example after an acknowledgement.
+    /// These messages are no longer pending, for example after an acknowledgement.
     End(Range<i64>),
 }

@@ -1,4 +1,4 @@
-//! The origin of a record that the broker has written itself.
+//! The *origin* of a record says why the broker itself has written it.
 //!
 //! When the broker delivers a waiting message, or moves it by copying it to the end of the log, the new record names
 //! the original.
@@ -53,7 +53,7 @@ impl Origin {
         Self::decode(record.prepared_transaction_offset())
     }
 
-    /// Reverses `encode`. `None` for a non-negative number, which is an ordinary message's.
+    /// Reverses `encode`. `None` for a non-negative number, which ordinary messages have.
     pub fn decode(encoded: i64) -> Option<Self> {
         let bits = !encoded;
         let value = bits >> 2;
@@ -69,7 +69,7 @@ impl Origin {
         })
     }
 
-    /// The change of the metadata tables that is implied by a record with this origin, stored in `topic` at
+    /// The change of the tables that a record with this origin implies. The record is stored in `topic` at
     /// `queue_offset`.
     pub fn implied_change(self, topic: &str, queue_offset: i64) -> Option<Change> {
         match self {

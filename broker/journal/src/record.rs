@@ -15,7 +15,7 @@ pub enum RecordKind {
     Changes = 0,
     /// A part of a snapshot. Valid only if the snapshot's end record follows.
     SnapshotPart = 1,
-    /// Ends a snapshot whose content is what replaying the earlier records yields.
+    /// Ends an ordinary snapshot: replaying the earlier records would give the same tables.
     SnapshotEnd = 2,
     /// Ends a snapshot of tables that did not come from the log, such as imported files. Every broker has to load it.
     ReplacingSnapshotEnd = 3,
@@ -40,8 +40,8 @@ impl RecordHeader {
         body
     }
 
-    /// Checks for a missed record, given the log offset of the last record that was read. Returns a gap if this
-    /// record's predecessor lies after that one.
+    /// Returns a gap if a record was missed: this record's predecessor lies after `last_read_offset`, the log offset of
+    /// the last record that was read.
     pub fn gap_after(&self, last_read_offset: i64) -> Option<Gap> {
         (self.previous > last_read_offset).then_some(Gap {
             at: self.previous,

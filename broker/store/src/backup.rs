@@ -22,8 +22,8 @@ pub use crate::log_store::unfinished_restore::UNFINISHED_LOG;
 /// broker may still use that archive.
 pub const RESTORED: &str = "restored";
 
-/// A marker file in a restored store. A broker that finds it leaves its cluster's catalog, whose deletions would undo
-/// the restore.
+/// A marker file in a restored store. A broker that finds it stops following its cluster's catalog, because deletions
+/// recorded there would undo the restore.
 #[doc(hidden)]
 pub const LEAVE_CATALOG: &str = "leave-catalog";
 
@@ -55,8 +55,8 @@ pub fn catalogue(store: &Store, first: i64) -> String {
 /// Filters the queue list `text` for a log that ends at `end`: drops the topic deletions after `end`, and keeps the
 /// queues' start offsets only if `with_queues` is set.
 ///
-/// A restore joins the lists of two backup runs. The start offsets come only from the run with which the restored log
-/// begins. The deletions also come from the last run.
+/// A restore joins the lists of two backup runs. The start offsets come only from the run that holds the start of the
+/// restored log. The deletions come from that run and from the last one.
 pub fn catalogue_until(text: &str, end: i64, with_queues: bool) -> String {
     let is_included = |line: &&str| match line.split_once("\tdeleted\t") {
         Some((_, below)) => below.parse().is_ok_and(|below: i64| below <= end),

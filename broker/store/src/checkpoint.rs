@@ -52,7 +52,7 @@ pub struct CheckpointContent {
     /// Queue entries and index are on disk for all records below this offset.
     pub dispatched_offset: Option<i64>,
     /// Every record below this offset has had a queue entry at some time, and its queue was listed in the file
-    /// `queues`. If recovery finds such a record whose queue is no longer listed, its topic must have been deleted.
+    /// `queues`. If the queue is no longer listed, recovery concludes that the topic was deleted.
     pub entered_offset: Option<i64>,
 }
 
@@ -84,8 +84,8 @@ impl CheckpointContent {
         }
     }
 
-    /// Called before queue entries are rewritten for records from `from` on. If the file has the extension, records
-    /// that these entries are not on disk.
+    /// Called before queue entries are rewritten for records from `from` on. Lowers the dispatched offset, if the file
+    /// has one, so that these entries no longer count as on disk.
     pub(crate) fn lower_dispatched_offset(
         &self,
         disk: &dyn Disk,
@@ -103,8 +103,8 @@ impl CheckpointContent {
     }
 
     /// Lowers the dispatched and the entered offset to `from`, before a damaged range of the log that begins there is
-    /// repaired. The repaired records have never had queue entries. If they stayed below the entered offset, recovery
-    /// would treat those without a queue as belonging to a deleted topic.
+    /// repaired. The repaired records have never had queue entries. If they stayed below the entered offset, and their
+    /// queue did not exist, recovery would conclude that their topic was deleted.
     pub(crate) fn mark_never_dispatched(
         &self,
         disk: &dyn Disk,

@@ -100,8 +100,8 @@ pub struct StoreConfig {
     pub max_transfer_bytes_on_message_in_disk: usize,
     /// `maxTransferCountOnMessageInDisk`: the message limit of one pull of old messages.
     pub max_transfer_count_on_message_in_disk: usize,
-    /// `accessMessageInMemoryMaxRatio`: the size of the log's tail whose messages count as recent, in percent of the
-    /// machine's memory.
+    /// `accessMessageInMemoryMaxRatio`: messages within this distance from the log's end count as recent. In percent of
+    /// the machine's memory.
     pub access_message_in_memory_max_ratio: u8,
     /// `messageIndexEnable`: whether to keep the index for queries by key.
     pub message_index_enable: bool,
@@ -129,7 +129,7 @@ pub struct StoreConfig {
     /// Messages within this distance from the end of the log are read from the mapped memory. Older ones are read from
     /// the file, and the process releases their pages (the system may keep them in its page cache).
     pub hot_window_bytes: u64,
-    /// How many bytes beyond the log's end have their pages populated in advance of appends, while the load is low.
+    /// How many bytes beyond the log's end the preallocator keeps ready for appends while the load is low.
     pub populate_idle_bytes: u64,
     /// Like `populate_idle_bytes`, under load.
     pub populate_load_bytes: u64,

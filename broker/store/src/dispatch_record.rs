@@ -58,9 +58,9 @@ pub struct DispatchRecord<'a> {
     /// Commit log offset of the prepared (half) message that this record commits or rolls back, else 0.
     pub prepared_transaction_offset: i64,
     pub properties: &'a [u8],
-    /// Whether the body or the properties are damaged. Such a record gets a placeholder entry in its queue, so that
-    /// later queue offsets do not change. It is never served or indexed. `tags_code`, `keys`, `uniq_key` and
-    /// `properties` are empty.
+    /// Whether the body or the properties are damaged. Such a record gets a filler in its queue, so that later queue
+    /// offsets do not change. It is never served or indexed. `tags_code`, `keys`, `uniq_key` and `properties` are
+    /// empty.
     pub damaged: bool,
 }
 
@@ -122,8 +122,8 @@ impl<'a> DispatchRecord<'a> {
     /// cases are accepted:
     ///
     /// - In the timer topic, any 32-bit value, because RocketMQ writes a tag hash there.
-    /// - In the schedule topic (delay levels), any delivery time that is whole seconds after the store time, because
-    ///   `messageDelayLevel` may have changed since the entry was written.
+    /// - In the schedule topic (delay levels), any delivery time that lies a whole number of seconds after the store
+    ///   time, because `messageDelayLevel` may have changed since the entry was written.
     pub(crate) fn accepts_tags_code(&self, tags_code: i64) -> bool {
         let delay = tags_code.checked_sub(self.store_timestamp);
         tags_code == self.tags_code

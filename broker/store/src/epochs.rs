@@ -42,16 +42,17 @@ use crate::small_file::{
 
 const FILE_NAME: &str = "epochs";
 
-/// Maximum number of epochs that are kept. A slave that was away for longer compares the bytes of both logs instead.
+/// Maximum number of epochs that are kept. A slave that has missed more compares the bytes of both logs instead.
 pub const MOST_EPOCHS: usize = 1024;
 
 /// Disk space is reserved for the file to grow by this many bytes, which is about twenty epochs.
 const RESERVED_GROWTH_BYTES: usize = 1024;
 
-/// Written instead of a boot id with `SYNC_FLUSH`: every acknowledged message was on disk, so a power cut cost none.
+/// Written instead of a boot id with `SYNC_FLUSH`: every acknowledged message was on disk, so a power cut cannot have
+/// lost any.
 const SYNCED: &str = "synced";
 
-/// A part of the log that one master wrote between its start or election and the next one.
+/// A part of the log that one master wrote. It lasts until a master next starts or is elected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Epoch {
     /// Rises from epoch to epoch among the brokers with one `brokerName`.
@@ -125,14 +126,15 @@ impl EpochsContent {
         self.begin(number, start.max(PhysicalOffset(0)));
     }
 
-    /// The time of a promotion at `now_ms`. It is after that of every promotion which this store knows, even if the
-    /// clock of an earlier master was ahead.
+    /// The time to record for a promotion at `now_ms`. It is later than every promotion that this store knows, even if
+    /// the clock of an earlier master was ahead.
     #[must_use]
     pub fn promotion_time(&self, now_ms: i64) -> i64 {
         now_ms.max(generation(self.newest_seen) + 1)
     }
 
-    /// Whether `epoch`, which another broker knows, shows that a slave was promoted without this store's knowledge.
+    /// `epoch` is the newest epoch that another broker knows. Returns whether it shows that a slave was promoted
+    /// without this store's knowledge.
     #[must_use]
     pub fn is_outdated_by(&self, epoch: i64) -> bool {
         generation(epoch) > generation(self.newest_seen)
@@ -154,7 +156,8 @@ impl EpochsContent {
     }
 
     /// Records the high watermark `shown`, up to which consumers may have read, after recovery has filled the queues up
-    /// to the log's `end`. An earlier, lower value stays. A value that reaches `end` hides nothing, and is cleared.
+    /// to the log's `end`. If a lower value is already recorded, that value stays. A value that reaches `end` hides
+    /// nothing, and is cleared.
     pub fn note_shown(&mut self, shown: PhysicalOffset, end: PhysicalOffset) {
         let shown = self.shown.map_or(shown, |before| before.min(shown));
         self.shown = Some(shown).filter(|shown| *shown < end);
@@ -167,8 +170,9 @@ impl EpochsContent {
         self.newest_seen = self.newest_seen.max(newest_seen);
     }
 
-    /// Number of the epoch that contains the last byte before `end`; 0: no epoch. Of two logs, the one with the higher
-    /// number has more of the acknowledged messages, even if it is shorter; with equal numbers, the longer one has.
+    /// Number of the epoch that contains the last byte before `end`, or 0 if there is none. Of two logs, the one with
+    /// the higher number has more of the acknowledged messages, even if it is shorter. If the numbers are equal, the
+    /// longer log has more.
     #[must_use]
     pub fn last_epoch(&self, end: PhysicalOffset) -> i64 {
         let mut epochs = self.epochs.iter().rev();
@@ -270,7 +274,7 @@ impl EpochsContent {
     }
 }
 
-/// The standard library takes the keys of its hash tables from the system's random number generator.
+/// Random, because the standard library takes the keys of its hash tables from the system's random number generator.
 fn random() -> u64 {
     RandomState::new().build_hasher().finish()
 }
@@ -380,7 +384,8 @@ impl Epochs {
         let text = new.to_text();
         replace_file(&*self.disk, &self.path, text.as_bytes())?;
         // Reserve disk space for the next update. Even with a full disk, a slave must be able to record a new master's
-        // epoch: it can delete old log files only after it has replicated that master's next metadata snapshot.
+        // epoch. Otherwise it could not copy that master's next journal snapshot, which it needs before it can delete
+        // old log files.
         reserve_room(&*self.disk, &self.path, text.len() + RESERVED_GROWTH_BYTES);
         *self.content.lock() = Some(new);
         Ok(())
@@ -390,8 +395,8 @@ impl Epochs {
 /// The offset up to which two logs are equal, found by comparing their epochs. Each log is given by its epochs and its
 /// end.
 ///
-/// The logs are equal up to the newest epoch that both have, and in that epoch up to where the shorter of both ends.
-/// `None` if they have no common epoch.
+/// The logs are equal up to the newest epoch that both have. Within that epoch, they are equal as far as both logs have
+/// it. `None` if they have no common epoch.
 #[must_use]
 pub fn common_point(
     (ours, our_end): (&[Epoch], PhysicalOffset),
@@ -407,7 +412,8 @@ pub fn common_point(
     })
 }
 
-/// The length of the whole records that are equal in two parts of logs. Both parts must start at the same record.
+/// How many bytes of whole records are equal at the start of two parts of logs. Both parts must start at the same
+/// record.
 #[must_use]
 pub fn common_len(ours: &[u8], theirs: &[u8]) -> usize {
     let same = ours.iter().zip(theirs).take_while(|(a, b)| a == b).count();

@@ -96,6 +96,7 @@ struct Settings {
     /// `flushCommitLogTimed`: flush only periodically, instead of as soon as `min_bytes` are unflushed.
     is_periodic_only: bool,
     interval: Duration,
+    /// `flushCommitLogThoroughInterval`: after this time, even fewer than `min_bytes` are flushed.
     max_flush_delay: Duration,
     min_bytes: i64,
     timeout: Duration,
@@ -115,7 +116,7 @@ impl Settings {
     }
 
     /// Time between two checks of the log. Bytes that are appended just after a flush must be on disk one interval
-    /// later. The next flush takes about as long as the last one, so its time is subtracted.
+    /// later. The next flush will take about as long as the last one, so `sync_time` is subtracted.
     fn check_period(&self, sync_time: Duration) -> Duration {
         // Also subtract a margin of a tenth, but keep at least half of the interval.
         self.interval - (sync_time + self.interval / 10).min(self.interval / 2)
@@ -414,7 +415,7 @@ impl Flusher {
     fn run_checkpoints(&self) {
         let is_stopped = || self.stop.load(Ordering::Acquire);
         while !self.stopped.wait(CHECKPOINT_INTERVAL, is_stopped) {
-            // A write that hangs shows a hung disk even if no more messages arrive.
+            // The write is monitored, so that a hung disk is noticed even if no more messages arrive.
             let sync = self.log.syncs.start(time_since_boot(), 0);
             if let Err(error) = self.checkpoint.write_if_changed() {
                 tracing::warn!(%error, "the checkpoint could not be written");

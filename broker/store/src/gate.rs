@@ -17,8 +17,8 @@ pub struct Gate {
     fence: OnceLock<Fence>,
 }
 
-/// Keeps all messages out of the log, including the broker's own copies, while a second site takes over. The flag is
-/// the broker's, so that the gate can never lag behind it.
+/// Keeps all messages out of the log while a cluster at a second site takes over, even the broker's own copies of
+/// waiting messages. The broker shares its flag `is_up` with the gate, so the gate can never lag behind.
 #[derive(Debug)]
 struct Fence {
     is_up: Arc<AtomicBool>,
@@ -36,6 +36,7 @@ struct Reasons {
     disk_hung: Option<Arc<Refusal>>,
 }
 
+/// Why the gate is shut.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shut {
     /// A write, a sync or the dispatch has failed, or the disk hangs.
@@ -171,8 +172,8 @@ impl Gate {
         self.reasons.read().disk_full.is_some()
     }
 
-    /// Whether the store itself has a problem, whatever the broker's role: a failed write or sync, a full disk, or a
-    /// failure to fill the consume queues.
+    /// Whether the store itself cannot write, as master or as slave, because of a failed write or sync, a full disk, or
+    /// a failure to fill the consume queues.
     #[doc(hidden)]
     #[must_use]
     pub fn cannot_write(&self) -> bool {

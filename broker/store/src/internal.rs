@@ -45,7 +45,8 @@ pub fn check_counters(store: &Store) -> &CheckCounters {
     &store.log().check_counters
 }
 
-/// The errors with which a start would refuse the small files beside the log, the queues and the index.
+/// The errors that would keep the store from opening because of its small files, such as `epochs`. Log, queues and
+/// index are not checked.
 #[must_use]
 pub fn obstacles_to_start(reader: &StoreReader) -> Vec<StoreError> {
     reader.obstacles_to_start()
@@ -124,7 +125,8 @@ pub fn raise_confirmed(store: &Store, offset: i64) {
     store.log_store().checkpoint().raise_confirmed(offset);
 }
 
-/// The offset up to which this store knows its log to be confirmed. After a crash it is that of the last checkpoint.
+/// The offset up to which this store knows its log to be confirmed. After a crash, this is the value that the last
+/// checkpoint has saved.
 #[must_use]
 pub fn confirmed(store: &Store) -> i64 {
     store.log_store().checkpoint().confirmed()
@@ -182,8 +184,8 @@ pub fn set_reserved_bytes(store: &Store, bytes: usize) {
     store.log_store().appender().set_reserved_bytes(bytes);
 }
 
-/// Sets whether appends by [`crate::Author::Timer`], which copy delayed messages, may use the reserved space. That is
-/// allowed while they serve to free the oldest log file.
+/// Sets whether appends by [`crate::Author::Timer`], which copy delayed messages, may use the reserved space. They may
+/// while they copy messages out of the oldest log file, so that it can be deleted.
 pub fn set_timer_may_use_reserve(store: &Store, allowed: bool) {
     store
         .log_store()
@@ -210,8 +212,8 @@ pub fn store_time_at(store: &Store, at: i64) -> Option<i64> {
     store.reader().time_at(at).ok()?
 }
 
-/// By how many bytes the log can grow before disk usage reaches the limit at which messages are refused, or deleted
-/// before they expire.
+/// By how many bytes the log can grow before the disk is so full that messages are refused, or are deleted before they
+/// expire.
 #[must_use]
 pub fn room_below_disk_limit(store: &Store) -> Option<u64> {
     store.cleaner().room_below_watermark()
@@ -236,16 +238,16 @@ pub fn is_topic_deleted(store: &Store, topic: &str, at: PhysicalOffset) -> bool 
     store.is_deleted(topic, at) && !archive.is_some_and(|archive| archive.replaces(topic, at.get()))
 }
 
-/// The log offset at which a topic was last deleted, as long as the log reaches back before it. Never waits for the
-/// disk.
+/// The log offset at which a topic was last deleted. It is known only while the log starts before that offset. Never
+/// waits for the disk.
 #[must_use]
 pub fn topic_deleted_at(store: &Store, topic: &str) -> Option<i64> {
     let below = store.queues().deleted_below(topic)?;
     (below > 0 && is_topic_deleted(store, topic, PhysicalOffset(below - 1))).then_some(below)
 }
 
-/// Whether the log may have reached further than it did at this start: the store comes from a backup, or a power cut
-/// has struck it without synchronous flushes.
+/// Whether the log may once have been longer than it was at this start. That is so if the store comes from a backup, if
+/// it has had a crash of unknown kind, or if the power has failed while it ran without `SYNC_FLUSH`.
 #[must_use]
 pub fn may_have_lost_its_end(store: &Store) -> bool {
     store.log_store().last_run.may_have_lost_end()

@@ -56,15 +56,16 @@
 //! # Terms
 //!
 //! - *Dispatch* adds a record of the log to its consume queue and to the key index.
-//! - Written bytes are *published* when the end up to which readers see the log moves past them. The newest are *hot*,
-//!   and read from the memory mapping. Older, *cold* bytes are read from the files.
+//! - Appended bytes are *published* once readers can see them. The newest bytes are *hot*, and are read from the memory
+//!   mapping. Older, *cold* bytes are read from the files.
 //! - An *end mark* is RocketMQ's blank record, which covers the unused rest of a full log file.
 //! - The *seal* is the property `__CRC32#`, which the store adds at the end of a record, with the record's checksum.
 //! - The *preallocator* prepares pages and the next log file, the *spare*, before appends need them.
 //! - The *checkpoint* is the file that tells recovery how far log, queues and index are on disk.
 //! - An *epoch* is a range of the log that one master wrote.
-//! - A queue entry's *tags code* is the hash of the message's tag, the due time of a delayed message, or the address
-//!   of an *extension unit*: optional filter data beside the queue, which holds the real code.
+//! - A queue entry's *tags code* is the hash of the message's tag, the due time of a delayed message, or the address of
+//!   an *extension unit*. Such a unit lies in optional files beside the queue, and holds filter data and the real tags
+//!   code.
 //! - The *archive* is the object storage or folder that keeps messages after retention has deleted them from the log.
 //! - The *scrub* is the background check of log, queues and index.
 

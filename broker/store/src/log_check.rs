@@ -50,7 +50,7 @@ pub(crate) fn check_records(
             Step::Nothing { reason, .. } => (None, None, reason),
         };
         // A message body can imitate a record, so the search uses the offsets in the consume queues to recognize real
-        // ones.
+        // records.
         let indexed_record_starts = |range| queues.record_starts(&range);
         let to = match size {
             Some(size) => offset + size as i64,

@@ -1,8 +1,8 @@
 //! The commit log of an open store: opening it, appending, flushing, closing. [`crate::Store`] adds queues, index and
 //! reading. This file also exposes the replication state.
 //!
-//! Steps of closing: the gate refuses appends, the spare is removed, the log is flushed, threads end, the checkpoint is
-//! written, the crash marker `abort` is removed, the lock is released.
+//! Closing has these steps: the gate refuses appends, the spare is removed, the log is flushed, the threads end, the
+//! checkpoint is written, the crash marker `abort` is removed, and the lock is released.
 
 mod findings;
 mod open;
@@ -95,8 +95,8 @@ impl LogStore {
             .append(author, messages, outcomes, Notify::Now)
     }
 
-    /// Reserves this many bytes of the last log file for the journal ([`Author::Journal`]), for when the disk is too
-    /// full to create the next file.
+    /// Reserves this many bytes of the last log file for the journal ([`Author::Journal`]), in case the disk is too
+    /// full for the next file.
     pub fn keep_room(&self, bytes: usize) {
         self.appender.set_journal_headroom(bytes);
     }
@@ -119,9 +119,9 @@ impl LogStore {
         &self.appender
     }
 
-    /// As [`LogStore::append`], but does not notify the threads that follow the log, which may take a system call. The
-    /// caller must call [`LogStore::tell_followers`] soon, even after an error. If the result is [`Appended::Waiting`],
-    /// they were already notified of the messages that have outcomes.
+    /// As [`LogStore::append`], but does not notify the threads that follow the log, because notifying may take a
+    /// system call. The caller must call [`LogStore::tell_followers`] soon, even after an error. If the result is
+    /// [`Appended::Waiting`], those threads were already notified of the messages that have outcomes.
     pub fn append_untold(
         &self,
         messages: &[AppendMessage<'_>],
@@ -176,7 +176,7 @@ impl LogStore {
         self.preallocator.changed_since(ticket, waker)
     }
 
-    /// Waits on this thread until there may be room. Returns false if there is none until `deadline`.
+    /// Waits on this thread until there may be room. Returns false if `deadline` passes first.
     pub fn wait_room(&self, ticket: RoomTicket, deadline: Instant) -> bool {
         self.preallocator.wait(ticket, deadline)
     }
@@ -189,8 +189,8 @@ impl LogStore {
     /// [`LogStore::poll_room`] or [`LogStore::wait_room`], then append the rest.
     ///
     /// # Errors
-    /// If the bytes are invalid or do not belong at `at`; nothing is changed then. If the store accepts no data at
-    /// present, or cannot create the next file; the part for earlier files may be appended already.
+    /// If the bytes are invalid or do not belong at `at`. Nothing is changed then. Also if the store accepts no data at
+    /// present, or cannot create the next file. In that case the bytes for earlier files may already be appended.
     pub fn append_records(
         &self,
         at: PhysicalOffset,
@@ -200,8 +200,8 @@ impl LogStore {
     }
 
     /// Appends bytes of a master's log at `at`: all of them or none. They may end anywhere in a record but must belong
-    /// to one file. They are not parsed, so the next offsets of their queues are unknown until the next start. Prefer
-    /// [`LogStore::append_records`].
+    /// to one file. They are not parsed, so the next offsets of the affected queues are unknown until the next start.
+    /// Prefer [`LogStore::append_records`].
     ///
     /// # Errors
     /// If the store accepts no messages any more, or cannot create the next file.
@@ -242,7 +242,7 @@ impl LogStore {
         &self.gate
     }
 
-    /// The final end offset of the log. Call it after the gate was closed, when producers can append no more.
+    /// Waits for a running append, and returns the end of the log. No message can follow while the gate stays shut.
     #[must_use]
     pub fn settled_end(&self) -> PhysicalOffset {
         self.appender.quiesced_end()

@@ -1,7 +1,7 @@
 //! Reads and restores each queue's *next offset*: the queue offset that its next message will get.
 //!
-//! A replica normally derives this offset from the messages that it copies, but it may have copied no message of a
-//! queue. So the broker includes the next offsets in the metadata snapshots that it replicates through the commit log.
+//! A replica normally derives this offset from the messages that it copies, but for some queues it may have copied no
+//! message. So the broker includes the next offsets in the snapshots of its journal.
 
 use crate::offset::PhysicalOffset;
 use crate::store::Store;
@@ -50,7 +50,7 @@ pub fn restore_next_offsets(
             offsets.raise(topic, queue_id, next_offset);
             had_messages
         });
-        // The queue has had no message here, so tell its consume queue where to start. Otherwise the messages determine
+        // If the queue has had no message here, tell its consume queue where to start. Otherwise its messages determine
         // the start, even if they are not dispatched yet.
         if !had_messages {
             store

@@ -1,6 +1,6 @@
 //! Advances the end of the commit log with padding records. This is needed when a broker is restored from its archive,
-//! whose messages have log offsets beyond the end of the local log. A message id contains its log offset, so reusing
-//! such an offset would give two messages the same id.
+//! because the archived messages have log offsets beyond the end of the local log. A message id contains its log
+//! offset, so reusing such an offset would give two messages the same id.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};

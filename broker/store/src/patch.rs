@@ -1,7 +1,7 @@
 //! Reports what the commit log has lost, and patches it with intact records from another broker.
 //!
-//! A lost journal record is normally noticed because a later one points to it. For the last record that is impossible,
-//! so this file detects its loss from what recovery has seen.
+//! A lost journal record is normally noticed because a later one points to it. Nothing points to the last record, so
+//! this file detects its loss from what recovery has seen.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -45,8 +45,8 @@ pub fn lost_journal_end(store: &Store) -> Option<Range<i64>> {
         .get(JOURNAL_TOPIC, 0)
         .map_or(0, |queue| queue.physical_end());
     // After a crash, a queue entry may point to a record that never reached the disk, and the log just ends in zeros
-    // before it. That is no loss. It is ruled out if the shutdown was clean, if recovery had to truncate data, or if
-    // the record lies within the recovered log.
+    // before it. That is no loss. That explanation is ruled out if the shutdown was clean, if recovery had to truncate
+    // data, or if the record lies within the recovered log.
     let is_loss = |log_range: &Range<i64>| {
         report.clean || report.cut.is_some() || log_range.end <= report.end.get()
     };
@@ -63,8 +63,7 @@ pub fn lost_journal_end(store: &Store) -> Option<Range<i64>> {
     let flushed_candidates = truncated
         .chain(dropped_from_queue)
         .filter(|log_range| log_range.end <= pre_recovery.flushed);
-    // A candidate may be the last record in the journal's consume queue itself, because a damaged record keeps its
-    // queue entry.
+    // A damaged record keeps its queue entry, so a candidate may end exactly where the journal's consume queue does.
     let may_be_last_record = |log_range: &Range<i64>| {
         log_range.end >= queue_end && log_range.start >= store.log().min_offset().get()
     };

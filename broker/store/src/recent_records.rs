@@ -19,7 +19,8 @@ use crate::delay_level::SCHEDULE_TOPIC;
 use crate::dispatch_record::{DispatchProperties, DispatchRecord};
 use crate::offset::{PhysicalOffset, QueueOffset};
 
-/// Under load, the threads that follow the log are rarely further behind. A record takes 80 bytes.
+/// Under load, the threads that follow the log are rarely more records behind than this. A cached record takes 80
+/// bytes.
 const MAX_RECORDS: usize = 16 * 1024;
 const COPY_BATCH: usize = 256;
 const PREFETCH_BATCH: usize = 16;
@@ -41,7 +42,7 @@ impl ValuePosition {
 /// What queues and index need from the properties of a message.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PropertiesDigest {
-    /// The tag field of the consume queue entry: the tag's hash, or the due time of a timer message.
+    /// The tags code of the consume queue entry: the tag's hash, or the due time of a timer message.
     tags_code: i64,
     keys: Option<ValuePosition>,
     uniq_key: Option<ValuePosition>,
@@ -240,11 +241,12 @@ impl RecentRecords {
     }
 }
 
+/// One reader's position in [`RecentRecords`]. It copies records in batches, to take the lock seldom.
 #[derive(Debug, Default)]
 pub(crate) struct RecentCursor {
     batch: Vec<RecentRecord>,
     next: usize,
-    /// As of the last copy. Lookups below this offset fail without locking the cache.
+    /// The offset of the oldest cached record, as of the last copy. Lookups below it fail without locking the cache.
     oldest_cached_offset: i64,
 }
 

@@ -12,12 +12,12 @@
 //!
 //! A write through a mapping also raises SIGBUS if the disk is full, so a file's blocks are allocated in advance. That
 //! does not help on copy-on-write file systems (btrfs, ZFS), which need new blocks for each write. On those, a region
-//! is a private *copy* of its file. Its writer writes the bytes to the file with system calls, which can report errors,
-//! before it publishes them ([`RegionWriter::save`]).
+//! is a private *copy* of its file. Before its writer publishes bytes, it writes them to the file with system calls,
+//! which can report errors ([`RegionWriter::save`]).
 //!
-//! The one exception to "published bytes never change" is the repair of a damaged record. A repair writes the
-//! originally published bytes to the file after the disk has lost them, and by then no new reader gets that record from
-//! a region.
+//! The one exception to "published bytes never change" is the repair of a damaged record. If the disk has lost
+//! published bytes, a repair writes the same bytes to the file again. By then no new reader gets that record from a
+//! region.
 #![allow(unsafe_code)]
 
 use std::cell::UnsafeCell;
@@ -58,7 +58,7 @@ pub enum Populate {
     Clean,
 }
 
-/// Writes bytes at an offset of the file of which a region is a copy.
+/// For a region that is a private copy: writes bytes at an offset of the real file.
 pub(crate) type WriteBack = Box<dyn Fn(&[u8], usize) -> io::Result<()> + Send + Sync>;
 
 /// A file in memory. Bytes below [`Region::published`] can be read.
@@ -69,8 +69,8 @@ pub struct Region {
     published: AtomicUsize,
     has_writer: AtomicBool,
     is_copy: bool,
-    /// The write-back function of a copy, stored here while there is no writer. It keeps the file open, so it is
-    /// dropped once the region is full.
+    /// The write-back function of a copy, stored here while there is no writer. The function keeps the file open, so it
+    /// is dropped once the region is full.
     write_back: parking_lot::Mutex<Option<WriteBack>>,
 }
 

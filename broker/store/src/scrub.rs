@@ -32,7 +32,7 @@ const ENTRIES_PER_READ: i64 = 128;
 pub struct ScrubPass {
     /// The range of the log that is not checked yet. It starts at a record boundary.
     remaining: Range<i64>,
-    /// The pending checks of the index files whose records the pass has covered.
+    /// The checks that are still to run, one for each index file whose records the pass has covered.
     chain_checks: Vec<ChainCheck>,
     /// The index is rebuilt at most once in a pass. On a disk that loses writes, each step would otherwise rebuild it.
     has_rebuilt_index: bool,

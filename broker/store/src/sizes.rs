@@ -82,7 +82,7 @@ fn log_files(config: &StoreConfig, disk: &dyn Disk) -> Result<Vec<(i64, u64)>, S
     Ok(files)
 }
 
-/// Detects a commit log whose files are all shorter than the file size that this configuration results in; recovery
+/// Detects that all log files are shorter than the file size that the store would use with this configuration. Recovery
 /// would extend them. Returns the length of the longest file in that case, otherwise `None`.
 ///
 /// # Errors
@@ -121,8 +121,8 @@ fn log_file_size(config: &StoreConfig, disk: &dyn Disk) -> Result<u64, StoreErro
 /// The file size of the consume queues in `folder`: the configured size if any file has it or there are no files,
 /// otherwise the longest file's length.
 ///
-/// Recovery erases the end of a file by shortening it for a moment, and a crash can leave it so. The length of a single
-/// file therefore counts only if the configured size does not fit.
+/// Recovery erases the end of a file by shortening it for a moment, and a crash can leave it short. So if only one file
+/// has the longest length, that length is used only if the configured size does not fit.
 fn queue_file_size(disk: &dyn Disk, folder: &Path, configured: u64) -> Result<u64, StoreError> {
     let folders = |path: &Path| -> Result<_, StoreError> {
         let entries = list(disk, path)?.into_iter();

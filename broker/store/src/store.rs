@@ -1,14 +1,14 @@
 //! The whole message store: the commit log, the consume queues, the key index, their threads, and reading.
 //!
-//! On closing, no more messages are accepted, the log is flushed, dispatcher and indexer catch up and end, queues and
-//! index are flushed, the log is closed.
+//! Closing has these steps: the store stops accepting messages and flushes the log, dispatcher and indexer catch up and
+//! end, queues and index are flushed, and the log is closed.
 //!
 //! All topics share the log, so deleting a topic leaves its records there. The store removes its queues, and remembers
 //! a log offset below which the topic's records count as deleted. There are two ways to delete:
 //!
 //! - `delete_topic_below` is the usual one. The broker has written the deletion to the journal, which gives every
 //!   replica the same offset.
-//! - `delete_topic` and `clean_unused_topics` have no such record, and use the current end of the log. The former
+//! - `delete_topic` and `clean_unused_topics` have no such record, and use the current end of the log. `delete_topic`
 //!   serves a slave whose master has no journal, such as RocketMQ.
 //!
 //! Threads: `store-dispatch` (log → queues), `store-index` (log → index), `store-ckpt` (queues and index → disk),
@@ -54,7 +54,7 @@ use crate::thread::spawn;
 /// start adds what is missing.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A query by key waits this long until the index has all messages that were dispatched before it.
+/// A query by key waits at most this long for the index to catch up with the dispatcher.
 const INDEX_WAIT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Topics whose queues are never deleted as unused, although no topic table contains them.
@@ -66,8 +66,8 @@ const KEPT_TOPICS: [&str; 5] = [
     name::JOURNAL_TOPIC,
 ];
 
-/// System topics that hold delayed or transactional messages destined for other topics. Some of these may belong to a
-/// topic that is being deleted, so its deletion must be recorded even if its own queues are empty.
+/// System topics that hold delayed or transactional messages destined for other topics. Some of these messages may
+/// belong to a topic that is being deleted, so that topic's deletion must be recorded even if its own queues are empty.
 const STAGING_TOPICS: [&str; 4] = [
     name::TIMER_TOPIC,
     name::SCHEDULE_TOPIC,
@@ -217,7 +217,7 @@ impl Store {
         &self.queues
     }
 
-    /// May be kept as long as the store.
+    /// The caller may keep the reader as long as the store is open.
     #[must_use]
     pub fn reader(&self) -> &Arc<Reader> {
         &self.reader
@@ -239,9 +239,9 @@ impl Store {
         &self.cleaner
     }
 
-    /// Applies those settings at once that can change while the store is open: the maximum message size, limits for
-    /// reading, when and how often is flushed, the time limit for flushes, when files are deleted, and the thresholds
-    /// for full disks. Others keep their value until the next start.
+    /// Applies the settings that can change while the store is open: the maximum message size, the limits for reading,
+    /// when and how often the store flushes, the time limit for flushes, when files are deleted, and the thresholds for
+    /// full disks. Others keep their value until the next start.
     pub fn reconfigure(&self, config: &StoreConfig) {
         self.log_store.reconfigure(config);
         self.checkpointer.reconfigure(config);
@@ -259,9 +259,8 @@ impl Store {
             .append_as(Author::Producer, messages, outcomes)
     }
 
-    /// Announces the records that [`LogStore::append_untold`] has appended without waking any thread; must follow that
-    /// call. Dispatches them on this thread if they are few ([`Dispatcher::dispatch_here`]). Otherwise wakes the
-    /// dispatch thread.
+    /// Must be called after [`LogStore::append_untold`], which wakes no thread. Dispatches the new records on this
+    /// thread if they are few ([`Dispatcher::dispatch_here`]). Otherwise wakes the dispatch thread.
     pub fn dispatch_appended(&self) {
         self.log().notify_flusher();
         self.dispatcher.dispatch_here();
@@ -309,7 +308,7 @@ impl Store {
         self.reader.query(topic, key, max, begin, end)
     }
 
-    /// Whether queues have messages that are not to be read yet: see [`CommitLog::dispatch_limit`].
+    /// Whether the queues have messages that consumers must not see yet: see [`CommitLog::dispatch_limit`].
     #[must_use]
     pub fn hides_messages(&self) -> bool {
         self.dispatcher.position() > self.log().dispatch_limit()
@@ -341,8 +340,8 @@ impl Store {
             return Ok(());
         }
         // The recreated topic may already have messages, so its queue offsets cannot simply be reset to 0. Recompute
-        // them with dispatch paused (`skip_deleted_topic`) and appends blocked (`with_queue_offsets`). Both pass on the
-        // result, which is false if there are no messages to delete.
+        // them with dispatch paused (`skip_deleted_topic`) and appends blocked (`with_queue_offsets`). Both return the
+        // result of `recompute_next_offsets`, which is false if there are no messages to delete.
         let recount =
             |offsets: &mut QueueOffsets| self.recompute_next_offsets(topic, below, offsets);
         let recount = || self.log_store.with_queue_offsets(recount);
@@ -417,9 +416,9 @@ impl Store {
         self.queues.delete_topics(&topics)
     }
 
-    /// Records on disk that the topics are being deleted. This must happen before their queue offsets restart at 0.
-    /// That restart is the only sign of the deletion in the log, so if a power cut lost the first new message but kept
-    /// the second, recovery could not tell that the second is new.
+    /// Records on disk that the topics are being deleted. This must happen before their queue offsets restart at 0. In
+    /// the log, a message with queue offset 0 is the only sign of the deletion. If a power cut lost that message but
+    /// kept the next, recovery could not tell that the next belongs to a new topic.
     fn begin_deletion(&self, topics: &[&str]) -> Result<(), StoreError> {
         self.log_store.flush()?;
         let from = self.log().flushed_offset();
@@ -463,7 +462,7 @@ impl Store {
             // All dispatched messages have expired, and no newer one waits for dispatch.
             queue.physical_end() <= log_min && next == QueueOffset(queue.max_offset())
         });
-        // Once their files are gone, only the queue list has their next offsets.
+        // Write the queue list first: once the queues' files are gone, only that list has their next offsets.
         self.flush_queues()?;
         let mut deleted = Vec::new();
         for queue in expired {

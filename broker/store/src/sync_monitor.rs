@@ -1,6 +1,8 @@
 //! Measures the fsyncs of the commit log, so that the broker can detect a slow or hung disk: how long running syncs are
 //! overdue, and how long recent ones took.
 //!
+//! The *wait* measures how long recent syncs have held up sends. The *recurring wait* leaves out isolated stalls.
+//!
 //! Reading the results never waits for the disk. All times are monotonic, and come from the caller.
 
 use std::collections::VecDeque;
@@ -17,11 +19,11 @@ const BUCKET_WIDTH: Duration = Duration::from_millis(250);
 /// dominate them.
 const MIN_WINDOW: Duration = Duration::from_secs(3);
 const MIN_SYNCS: u32 = 3;
-/// Older syncs say nothing about the disk now.
+/// Older syncs are ignored, because the disk may have changed since.
 const MAX_AGE: Duration = Duration::from_secs(30);
-/// So many stalls within `MAX_AGE` are accidents, and no part of the recurring wait.
+/// Up to this many stalls within `MAX_AGE` count as accidents, and are left out of the recurring wait.
 const ACCIDENTAL_STALLS: usize = 2;
-/// The recurring wait is at most the longest sync of this last time, so that it ends when the disk recovers.
+/// The recurring wait is capped by the longest sync within this last period, so that it falls when the disk recovers.
 const LATEST: Duration = Duration::from_secs(1);
 /// A sync that was overdue for this long has stalled, whatever its size.
 const STALL: Duration = Duration::from_secs(1);
@@ -46,7 +48,8 @@ struct Bucket {
     total: Duration,
     min: Duration,
     max: Duration,
-    /// The sum of the squares of the durations, s². Sends that arrive evenly wait in proportion to it.
+    /// The sum of the squares of the durations, s². If sends arrive evenly, their total wait is proportional to this
+    /// sum.
     squares: f64,
     has_stalled: bool,
 }
@@ -105,8 +108,8 @@ impl SyncMonitor {
         buckets.push_back(bucket);
     }
 
-    /// Ends a sync without recording its duration. For work that can show a hung disk, but says nothing about how
-    /// long the log's syncs take.
+    /// Ends a sync without recording its duration. For other disk work, which can reveal a hung disk, but whose
+    /// duration is not that of a log sync.
     pub(crate) fn finish_untimed(&self, sync: RunningSync) {
         let running = &mut self.0.lock().running_deadlines;
         if let Some(index) = running.iter().position(|due| *due == sync.due) {
@@ -125,7 +128,7 @@ impl SyncMonitor {
     }
 
     /// The typical duration of the recent syncs (the median of the buckets' means), the minimum, and the waits. `None`
-    /// if there were too few.
+    /// if there were too few syncs.
     pub fn times(&self, now: Duration) -> Option<SyncTimes> {
         let buckets = &self.0.lock().buckets;
         let end = buckets.back()?.end;
@@ -149,8 +152,8 @@ impl SyncMonitor {
         None
     }
 
-    /// The median duration of the latest syncs, however few or old they are. It is too unreliable to classify the
-    /// disk.
+    /// The median duration of the latest syncs, however few or old they are. This is too unreliable for deciding
+    /// whether the disk is slow.
     pub fn latest_time(&self) -> Option<Duration> {
         let buckets = &self.0.lock().buckets;
         let end = buckets.back()?.end;
@@ -162,11 +165,11 @@ impl SyncMonitor {
         means.get(means.len() / 2).copied()
     }
 
-    /// Discards the times of the finished syncs, except of those that were too slow even for their size.
+    /// Discards the times of the finished syncs, but keeps the buckets in which a sync has stalled.
     pub fn reset_times(&self) {
         let buckets = &mut self.0.lock().buckets;
         buckets.retain(|bucket| bucket.has_stalled);
-        // The discarded syncs between the stalls may have been quick.
+        // The discarded syncs between the stalls may have been quick, so the minimum is unknown.
         for bucket in buckets {
             bucket.min = Duration::ZERO;
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// Further ranges are discarded, so that the topic's manifest, which stores them, stays small.
+/// Further ranges are discarded, to keep the manifest small.
 const MAX_RANGES: usize = 5_000;
 
 /// Consecutive offsets of one queue.

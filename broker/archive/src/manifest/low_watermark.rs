@@ -15,8 +15,8 @@ pub struct LowWatermark {
 }
 
 impl LowWatermark {
-    /// The lowest valid value of `below`, since 0 means "no low watermark". It hides no message, because commit log
-    /// offset 0 holds a record of the journal.
+    /// The lowest valid value of `below`, since 0 means "no low watermark". This value hides no message, because the
+    /// record at log offset 0 belongs to the journal.
     pub const LOWEST: i64 = 1;
 
     /// Splits the low watermark into one or more parts with at most `max_queues` queues each, because the broker stores

@@ -19,7 +19,7 @@ use crate::segment::Segment;
 const NAME_SUFFIX: &str = ".topic";
 const HEADER_LINE: &str = "mini-MQ topic 1\n";
 
-/// The metadata that is needed, in addition to the segments, to restore a topic from the archive alone.
+/// What a restore from the archive alone needs to know about a topic, besides its segments.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TopicManifest {
     /// The topic's configuration, or `None` if the topic is deleted.
@@ -28,14 +28,14 @@ pub struct TopicManifest {
     pub hours: i64,
     /// Messages below this point have expired or were purged.
     pub low_watermark: LowWatermark,
-    /// The part of the low watermark that is due to purges. Unlike expiry, a purge cannot be undone.
+    /// How far the topic was purged. `low_watermark` covers both purges and expiry, but only expiry can be undone.
     pub purged: LowWatermark,
     /// Segments that end at or below this log offset are gone for good, even if their objects exist.
     pub gone_below: i64,
     /// The archived offsets, by queue id.
     pub queues: BTreeMap<i32, Range<i64>>,
-    /// The first and the last segment above the low watermark. They are recorded because their loss, unlike that of a
-    /// segment between them, leaves no visible gap.
+    /// The first and the last segment above the low watermark. They are recorded so that their loss is noticed. The
+    /// loss of any other segment leaves a visible gap.
     pub boundary_segments: Vec<Segment>,
     /// Messages below this log offset are not uploaded any more.
     pub skipped_to: i64,
@@ -44,10 +44,10 @@ pub struct TopicManifest {
     /// The queue offsets of the lost messages.
     pub losses: Losses,
     /// Expired segments are deleted only after a grace period. An entry `(offset, time)` means that the segments up to
-    /// that log offset have been expired for at least that time.
+    /// that log offset expired at least `time` ago.
     pub expired: BTreeMap<i64, Duration>,
-    /// When a broker takes over the archive, it may leave some of the previous owner's segments unused. Maps the upload
-    /// id of such segments to the log offset at which the new owner's segment list ended.
+    /// When a broker takes over the archive, it may leave some of the previous owner's segments unused. For each of
+    /// these, maps its upload id to the log offset at which the new owner's list of segments ended.
     pub abandoned: BTreeMap<u64, i64>,
 }
 

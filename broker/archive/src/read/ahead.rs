@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::{BlockLocation, Reader, Topic};
 use crate::segment::{BLOCK_LENGTH, BlockInfo};
 
-/// Maximum read-ahead distance, in bytes of records. At 30 ms per request, it allows 200 MB/s in one queue.
+/// Maximum read-ahead distance, in bytes of records. At 30 ms per request, this allows reading 200 MB/s in one queue.
 const MAX_DISTANCE: usize = 6 << 20;
 const GROWTH_FACTOR: usize = 4;
 const BLOCKS_PER_REQUEST: usize = 4;
@@ -50,7 +50,7 @@ impl Streams {
         (bytes > cache_bytes / 2).then_some(self.0.len())
     }
 
-    /// Returns the stream's key and distance, if there is something to prefetch.
+    /// Records that a consumer reads `block`. Returns its stream's key and distance, if there is something to prefetch.
     fn record_read(
         &mut self,
         topic: &str,
@@ -89,7 +89,7 @@ impl Streams {
 }
 
 impl Reader {
-    /// Begins to load what follows a block in its queue. Never waits.
+    /// Begins to load the blocks that follow `current` in its queue. Never waits.
     pub(super) fn read_ahead(&self, topic: Topic<'_>, current: &BlockLocation) {
         let block = &current.opened.index.blocks[current.block];
         let prefetch =
@@ -104,7 +104,7 @@ impl Reader {
             .lock()
             .count_if_cache_is_tight(self.loader.cache_bytes())
         {
-            // An evicted block then needs no second download.
+            // With the spill file, an evicted block needs no second download.
             self.loader.activate_spill(stream_count);
         }
         let remaining_segments = Topic {

@@ -1,5 +1,5 @@
-//! Finds out why the archive has no message at a queue offset. The message either lies in a gap that no segment covers,
-//! or within a segment that omitted it as damaged.
+//! Finds out why the archive has no message at a queue offset. Either no segment covers the offset (a *gap*), or its
+//! segment has left the message out as damaged.
 //!
 //! For example, segment A has a queue's offsets 0..10, B has none, and C has 15..20. For offset 12, `gap_at` finds C,
 //! which starts too late. The index of its predecessor B says that the queue ended at 10. Offset 9 is in A, so the gap
@@ -9,13 +9,13 @@ use std::io;
 
 use super::{Reader, Topic};
 
-/// The position in the commit log of messages that no segment contains.
+/// Where a gap lies in the commit log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Gap {
     /// Before the queue's first archived message.
     AtStart,
-    /// After the segment that has the queue's last message before the gap. The value is the log offset at which that
-    /// segment ends.
+    /// The gap follows the segment that ends at this log offset. That segment has the queue's last message before the
+    /// gap.
     After(i64),
 }
 
@@ -56,7 +56,7 @@ impl Reader {
                 {
                     Gap::After(topic.segments[position].to)
                 }
-                // That message is older than the first segment, or does not exist.
+                // The last message before the gap is older than the first segment, or does not exist.
                 _ => Gap::AtStart,
             },
         ))

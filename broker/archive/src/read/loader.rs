@@ -57,6 +57,7 @@ pub struct ReaderStats {
 /// The result of a request, with one inner result for each requested part.
 type Loaded<T> = io::Result<Vec<io::Result<T>>>;
 
+/// A segment whose index is loaded.
 #[derive(Clone)]
 pub(super) struct OpenSegment {
     id: u64,
@@ -84,7 +85,8 @@ pub(super) struct Loader {
     running: Semaphore,
     /// The concurrency limit of each segment that has requests, by segment id.
     running_by_segment: Mutex<HashMap<u64, Weak<Semaphore>>>,
-    /// The segments whose index has failed or stalled, and has not been read since.
+    /// Segments whose index failed to load, or loaded too slowly. A successful request removes its segment from the
+    /// set.
     suspect_segments: Mutex<HashSet<u64>>,
     thrashing: Mutex<ThrashingDetector>,
     stats: Mutex<ReaderStats>,
@@ -248,8 +250,8 @@ impl Loader {
         self.blocks.find(key).unwrap_or_else(|| {
             if self.spill_containing(key).is_none() {
                 self.thrashing.lock().record_miss(key, offset);
-                // The spill file is normally sized by the number of readers that read-ahead tracks. That misses
-                // consumers that pull rarely, so request the maximum size.
+                // The spill file is normally sized by the number of consumers that read-ahead tracks. Read-ahead
+                // forgets consumers that pull rarely, so request the maximum size.
                 if self.is_thrashing() {
                     self.activate_spill(usize::MAX);
                 }
@@ -410,9 +412,9 @@ impl Loader {
         }
         stats.read_bytes += length;
         self.suspect_segments.lock().remove(&segment_id);
-        // This request has succeeded. Clear the reported failure if that disproves it:
-        // - Damage is kept, since it may be in a block that this request did not read.
-        // - A missing or forbidden object is cleared only by a success in the same segment.
+        // This request has succeeded. Clear the last failure if the success shows that its cause is gone:
+        // - An error about damage is kept, since the damage may be in a block that this request did not read.
+        // - An error about a missing or forbidden object is cleared only by a success in the same segment.
         // - Any other error is taken as an outage, which any success ends.
         failure.take_if(|failure| match failure.error.kind() {
             io::ErrorKind::InvalidData => false,

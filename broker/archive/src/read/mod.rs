@@ -1,7 +1,7 @@
 //! The archive's `Reader`, which finds messages by queue offset, with a binary search over the segments' indexes.
 //!
 //! A *part* is what is downloaded and cached as a unit: a segment's index, a page or a block. If the cache cannot hold
-//! the current blocks of all consumers, they *spill* into a temporary file.
+//! the current blocks of all consumers, blocks *spill* into a temporary file.
 
 mod ahead;
 mod cache;
@@ -155,8 +155,8 @@ impl Reader {
         Ok(None)
     }
 
-    /// Binary-searches the segments from index `low` on for the first in which a queue ends after `offset`, and returns
-    /// it with its position in the list. Unreadable segments are bypassed, unless they may contain the offset.
+    /// Finds the first segment, from position `low` on, in which a queue ends after `offset`. Returns the segment with
+    /// its position in the list. The binary search bypasses unreadable segments, unless they may contain the offset.
     async fn first_ending_after(
         &self,
         topic: Topic<'_>,
@@ -173,7 +173,8 @@ impl Reader {
             } else if opened.index.starts_at_or_before(queue_id, offset) {
                 return Ok(Some((position, opened)));
             } else {
-                // The queue has no record here at or before `offset`, so an earlier segment may qualify too.
+                // The queue has no record here at or before `offset`, so it may end after `offset` in an earlier
+                // segment too.
                 high = position;
                 found = Some((position, opened));
             }

@@ -17,7 +17,7 @@ use crate::segment::keys::{hash_of_key, hash_of_log_offset, keys_of, page_of};
 const MAX_CONCURRENT_REQUESTS: usize = 16;
 /// Each segment costs two requests.
 const MAX_SEARCHED_SEGMENTS: usize = 1024;
-/// This many bytes fill a response.
+/// A response has room for no more.
 const MAX_RESULT_BYTES: usize = 16 << 20;
 
 /// What a search by key asks for.
@@ -155,7 +155,7 @@ impl Reader {
     }
 
     /// Finds the newest `query.max` records with a key, and returns them in log order. Searches at most
-    /// `MAX_SEARCHED_SEGMENTS` segments; if those have no match and older ones remain, fails with `QuotaExceeded`.
+    /// `MAX_SEARCHED_SEGMENTS` segments; if they have no match and older segments remain, fails with `QuotaExceeded`.
     pub async fn find_by_key(
         &self,
         topic: Topic<'_>,
@@ -227,8 +227,8 @@ impl Reader {
         Ok((opened, block_numbers))
     }
 
-    /// Keeps the blocks that may contain `hash`: those that the key table lists for it, and those whose keys the table
-    /// omits.
+    /// Keeps the blocks that may contain `hash`: a block stays if the key table lists it for that hash, or if its keys
+    /// were left out of the table.
     async fn filter_by_key_table(
         &self,
         opened: &OpenSegment,

@@ -1,6 +1,6 @@
-//! A temporary local file that caches compressed blocks downloaded from the archive. Each queue that is being read
-//! needs its current block for many pulls, and would otherwise download it for each. The file is a ring of fixed-size
-//! slots, and a block's checksum reveals whether its slot was overwritten during a read.
+//! A temporary local file that caches compressed blocks downloaded from the archive. A consumer needs its current block
+//! for many pulls. Without the file, an evicted block would be downloaded again for each pull. The file is a ring of
+//! fixed-size slots, and a block's checksum reveals whether its slot was overwritten during a read.
 
 use std::collections::HashMap;
 use std::fs::File;

@@ -75,7 +75,7 @@ impl Block {
     }
 }
 
-/// `None` if a record is malformed, or if they do not match `info`.
+/// `None` if a record is malformed, or if the records do not match `info`.
 fn parse_entries(info: &BlockInfo, records: &[u8]) -> Option<Vec<Entry>> {
     let mut entries = Vec::with_capacity(records.len().min(info.count as usize));
     let mut start = 0;

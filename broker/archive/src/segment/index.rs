@@ -16,6 +16,7 @@ const MAX_INDEX_LENGTH: u32 = 80 << 20;
 /// The flag of a block whose keys are not in the key table.
 const FLAG_KEYS_OMITTED: u8 = 1;
 
+/// A block's entry in the index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct BlockInfo {
     pub(crate) queue_id: i32,

@@ -11,9 +11,9 @@ use super::index::{BlockInfo, Index};
 use super::keys::{KeyTable, hash_of_key, hash_of_log_offset, keys_of};
 use super::{BLOCK_LENGTH, Segment, signature};
 
-/// Bounds the key table, which is sorted in memory: a producer that sends very many keys could otherwise make it larger
-/// than the segment. A block with fewer record bytes per key than this is left out of the table, and every search by
-/// key has to read that block.
+/// Bounds the key table, which is sorted in memory: a producer that sends very many keys could otherwise make the table
+/// larger than the segment. A block with fewer record bytes per key than this is left out of the table, and every
+/// search by key has to read that block.
 const MIN_BYTES_PER_KEY: usize = 24;
 
 /// Packs records into a segment. It keeps one block and the key table in memory, and does no I/O.
@@ -103,7 +103,7 @@ impl SegmentWriter {
     }
 
     /// Returns the remaining bytes and the segment's metadata. `ends` must have the id and the next offset of every
-    /// queue that the topic has archived, even if this segment has no record of it: readers binary-search the segments
+    /// archived queue of the topic, even if the queue has no record in this segment: readers binary-search the segments
     /// by these offsets.
     #[must_use]
     pub fn finish(mut self, ends: &[(i32, i64)]) -> (Bytes, Segment) {

@@ -101,7 +101,7 @@ fn target_metadata(path: &Path) -> io::Result<Option<fs::Metadata>> {
         metadata => return metadata.map(Some),
     }
     // The path was not found: check whether it or an ancestor is a broken link. `components()` removes a trailing
-    // slash, with which `is_symlink` would follow the link.
+    // slash, which would make `is_symlink` follow the link.
     let mut ancestors = path.components().as_path().ancestors();
     match ancestors.find(|path| path.is_symlink() && !path.exists()) {
         Some(link) => Err(io::Error::other(format!(

@@ -30,7 +30,7 @@ pub use self::simulated::{Condition, Simulated};
 use self::threads::ArchiveRuntime;
 pub use self::upload::Upload;
 
-/// The longest object that is read without knowing its length.
+/// `Storage::get` refuses longer objects.
 const MAX_SMALL_OBJECT_BYTES: u64 = 1 << 20;
 /// Objects per page of `Storage::objects`. The folder backend walks its folder once for each page.
 const PAGE_LENGTH: usize = 4096;
@@ -213,8 +213,8 @@ impl Storage {
         }
     }
 
-    /// Creates the root folder; call this before the first write. A write itself creates at most the object's own
-    /// subfolder, so it fails if the root was moved or unmounted instead of silently starting a second archive.
+    /// Creates the root folder; call this before the first write. A write creates at most the object's own subfolder.
+    /// So if the root was moved or unmounted, the write fails, and does not silently start a second archive.
     pub async fn create(&self) -> io::Result<()> {
         let created = self.backend.create_folder(&self.prefix).await;
         created.map_err(|error| self.operation_error("write", "", &error))

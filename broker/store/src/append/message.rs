@@ -75,7 +75,7 @@ pub(crate) struct PreparedMessage {
     /// The part of `len` that the seal takes.
     pub(crate) checksum_len: usize,
     pub(crate) body_hash: BodyHash,
-    /// The properties to store instead of the message's, if those contain the seal of another record.
+    /// The properties to store instead of the message's, if the message still carries the seal of another record.
     pub(crate) cleaned_properties: Option<PropertiesBuf>,
     /// What the dispatcher needs from the properties, so that it need not parse the record. `None` if the message was
     /// refused, or if the dispatcher has to parse the record anyway (delayed messages).
@@ -118,8 +118,8 @@ impl AppendMessage<'_> {
         }
     }
 
-    /// Returns the properties without the seal, which an application sends along when it forwards a consumed message.
-    /// `None` if there is no seal, or if the properties are invalid, so that the message will be refused.
+    /// Returns the properties without the seal. A message carries a seal if an application has consumed it and sends it
+    /// on. `None` if there is no seal, or if the properties are invalid, so that the message will be refused.
     fn properties_without_checksum(&self) -> Option<PropertiesBuf> {
         let texts = [self.properties, self.appended_properties];
         let has_checksum = texts
@@ -168,7 +168,7 @@ impl AppendMessage<'_> {
                 len: properties_len,
             });
         }
-        // Recovery would take a record with such properties for one that a crash has interrupted.
+        // Recovery would mistake a record with such properties for a half-written one.
         if is_torn(self.properties)
             || (!self.appended_properties.is_empty() && is_torn(self.appended_properties))
         {

@@ -1,8 +1,8 @@
 //! Appends messages to the log (`CommitLog` of RocketMQ 4.9.8).
 //!
-//! Limits, lengths and body checksums are computed before the append lock is taken ([`message`]). Under the lock, for
-//! at most 64 messages or 256 KiB, each message gets its queue offset, and its record is written to its final position
-//! and checksummed. Then the records are published together.
+//! Limits, lengths and body checksums are computed before the append lock is taken ([`message`]). The lock is held for
+//! at most 64 messages or 256 KiB at a time. Under it, each message gets its queue offset, and its record is written to
+//! its final position and checksummed. Then the records are published together.
 //!
 //! An append does not wait for the disk. If the preallocator is behind, there is no *room*, and the caller gets a
 //! [`RoomTicket`] on which to wait before it retries. There is no allocation per message or batch once the scratch
@@ -73,9 +73,9 @@ pub(crate) enum Notify {
 pub enum Author<'a> {
     /// Messages for consumers.
     Producer,
-    /// The broker's copies of pending messages, such as delayed or timed ones. The originals pin old log files until
-    /// they are copied. So these appends are accepted even if the disk is above its usage limit, or if `maxMessageSize`
-    /// was lowered.
+    /// The broker's copies of waiting messages, such as delayed or timed ones. An old log file cannot be deleted until
+    /// its waiting messages are copied. So these appends are accepted even if the disk is above its usage limit, or if
+    /// `maxMessageSize` was lowered.
     Timer,
     /// A record of the broker's journal. It is admitted by [`Gate::check_journal`], may be longer than
     /// `maxMessageSize`, and may use the space that is withheld from producers.
@@ -95,7 +95,7 @@ pub(crate) struct Appender {
     max_message_size: AtomicUsize,
     /// Bytes at the end of the last file that producers cannot use while there is no next file.
     journal_headroom: AtomicUsize,
-    /// Further bytes of the disk that are withheld from producers: for the journal, and for copying pending messages
+    /// Further bytes of the disk that are withheld from producers: for the journal, and for copying waiting messages
     /// out of the oldest file, so that the file can be deleted.
     reserved_bytes: AtomicUsize,
     /// Whether appends of `Author::Timer` may currently use the reserved bytes.
@@ -187,7 +187,7 @@ impl Appender {
         }
     }
 
-    /// See [`crate::Store::append`].
+    /// See [`crate::LogStore::append_as`].
     pub(crate) fn append(
         &self,
         author: Author<'_>,
@@ -269,7 +269,7 @@ impl Appender {
     ) -> LockedAppend {
         let mut guard = self.state.lock();
         if self.check_admission(author).is_err() {
-            // The gate was closed while this thread waited for the lock. Append nothing, because `quiesced_end` may
+            // The gate was shut while this thread waited for the lock. Append nothing, because `quiesced_end` may
             // already have reported the log's final end. The caller's loop then refuses the messages.
             return LockedAppend::Done(0);
         }
@@ -482,7 +482,7 @@ impl Appender {
         let state = self.state.try_lock_for(Duration::from_millis(100))?;
         let checked = match &state.current {
             Some(current) => {
-                // Test with the length that was last refused: the log counts as full until such an append would fit.
+                // The log counts as full until the last refused append would fit.
                 self.check_room(current, Author::Producer, state.refused_len + BLANK_LEN)
             }
             None => self.preallocator.check_spare(self.log.max_offset().get()),
@@ -497,7 +497,7 @@ impl Appender {
     /// two amounts are withheld from producers:
     ///
     /// - The *headroom*, at the end of the current file, lets the journal go on if no next file can be created.
-    /// - The *reserve*, on the disk, takes what must be rewritten before the oldest file can be deleted.
+    /// - The *reserve*, on the disk, is for the records that must be rewritten before the oldest file can be deleted.
     ///
     /// The journal may use both. `Author::Timer` may use the reserve and half of the headroom while it copies messages
     /// out of the oldest file, and is otherwise treated like a producer.
@@ -517,8 +517,8 @@ impl Appender {
             }
             Author::Journal { .. } => (0, 0),
         };
-        // The append would use the journal's headroom at the end of the file, and creating the next file has failed.
-        // While that file is merely not ready yet, the append may go ahead.
+        // Refuse an append that would use the journal's headroom, if creating the next file has failed. If that file is
+        // merely not ready yet, the append may go ahead.
         if current.writer.room() < len + headroom
             && let Err(refusal @ Some(_)) = self.preallocator.check_spare(current.file.end())
         {
@@ -608,7 +608,7 @@ impl Appender {
         work(&mut self.state.lock().queues)
     }
 
-    /// Waits for a running append, and returns the end of the log. No message can follow while the gate stays closed.
+    /// Waits for a running append, and returns the end of the log. No message can follow while the gate stays shut.
     pub(crate) fn quiesced_end(&self) -> PhysicalOffset {
         let _no_append = self.state.lock();
         self.log.max_offset()

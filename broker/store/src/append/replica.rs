@@ -39,7 +39,7 @@ pub enum ReplicaAppended {
         /// The end of the local log.
         expected: PhysicalOffset,
     },
-    /// No bytes were appended, because they cross the end of a file, which no master sends.
+    /// No bytes were appended, because they cross the end of a file. No master sends such bytes.
     CrossesFile {
         file_end: PhysicalOffset,
     },

@@ -60,8 +60,8 @@ impl Descriptor {
                 self.cache.insert(self.id, Arc::clone(&file));
                 Ok(file)
             }
-            // The file may have expired since the check above. Retention pins a file before deleting it, so the pinned
-            // descriptor is then still readable.
+            // Retention may have deleted the file since the check above. Retention pins a file before deleting it, so
+            // the pinned descriptor is then still readable.
             Err(error) => self.pinned().ok_or(error),
         }
     }

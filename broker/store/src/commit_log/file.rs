@@ -1,7 +1,7 @@
 //! One file of the commit log. Offsets are those of the whole log unless stated otherwise.
 //!
-//! A file that is appended to stays pinned until all of it is synced, because the kernel may forget a failed write to a
-//! closed file.
+//! A file that is appended to stays pinned (held open) until all of it is synced, because the kernel may forget a
+//! failed write to a closed file.
 
 use std::fmt;
 use std::io;
@@ -17,7 +17,7 @@ use crate::error::StoreError;
 use crate::io::DiskFile;
 use crate::region::Region;
 
-/// If a part of a file cannot be read, blocks of this size are skipped.
+/// If a read fails, it is repeated in blocks of this size, and only the unreadable blocks are skipped.
 const SALVAGE_BLOCK: usize = 4096;
 
 /// Whether reads use the page cache or bypass it. The cache may have intact bytes that are damaged on disk, and the
@@ -35,7 +35,7 @@ pub(crate) struct LogFile {
     pub(crate) path: PathBuf,
     descriptor: Arc<Descriptor>,
     /// The error of a failed `sync_range`, which every later call returns too. The kernel reports a failure to only one
-    /// caller, so the lock is held during the sync: a concurrent one could otherwise appear to succeed.
+    /// caller, so the lock is held during the sync. A concurrent sync could otherwise appear to succeed.
     sync_failure: Mutex<Option<String>>,
     region: RwLock<Option<Arc<Region>>>,
     zeroed_to: AtomicI64,
@@ -70,7 +70,8 @@ impl LogFile {
         }
     }
 
-    /// Opens the file if it was closed. A failure says nothing about its content: the process may lack descriptors.
+    /// Opens the file if it was closed. A failure does not mean that the file is damaged: the process may be out of
+    /// descriptors.
     pub(crate) fn open(&self) -> Result<Arc<dyn DiskFile>, StoreError> {
         self.descriptor
             .get_or_open()

@@ -37,8 +37,8 @@ impl LogFolders {
         &self.writable
     }
 
-    /// Files are spread round-robin by their number over the folders that are not nearly full, or over all folders if
-    /// all are. `None` if no folder is writable.
+    /// The folders take turns, by the file's number. Nearly full folders are left out, unless all are nearly full.
+    /// `None` if no folder is writable.
     pub(crate) fn path_for_new_file(
         &self,
         disk: &dyn Disk,

@@ -149,8 +149,8 @@ impl CommitLog {
         readable.min(PhysicalOffset(self.dispatch_cap.load(Ordering::Acquire)))
     }
 
-    /// Wakes the dispatcher after one of the two bounds of the dispatch limit has risen from `old_bound`, unless the
-    /// other bound holds the limit back.
+    /// The dispatch limit is the lower of two bounds: the readable end and the cap. Called after one of them has risen
+    /// from `old_bound`. Wakes the dispatcher if the limit has risen too.
     fn notify_if_limit_passes(&self, old_bound: i64) {
         // If two threads raise the two bounds at once, this fence lets at least one of them see both changes.
         fence(Ordering::SeqCst);
@@ -163,7 +163,7 @@ impl CommitLog {
         self.sync_flush
     }
 
-    /// Does not dispatch messages beyond `cap`. With `SYNC_MASTER` this is the offset that a slave in sync has
+    /// Does not dispatch messages beyond `cap`. With `SYNC_MASTER` this is the offset that an in-sync slave has
     /// acknowledged. `None` removes the limit.
     pub fn set_dispatch_cap(&self, cap: Option<PhysicalOffset>) {
         let cap = cap.map_or(i64::MAX, PhysicalOffset::get);
@@ -177,7 +177,7 @@ impl CommitLog {
     }
 
     /// Notified whenever [`CommitLog::max_offset`] has increased, for slaves that copy the log. [`CommitLog::grown`] is
-    /// not enough for them: it is skipped when the appending thread dispatches its messages itself.
+    /// not enough for them: that signal is left out when the appending thread dispatches its messages itself.
     #[must_use]
     pub fn extended(&self) -> &Signal {
         &self.extended
@@ -225,8 +225,8 @@ impl CommitLog {
         at.get() >= self.hot_from.load(Ordering::Acquire)
     }
 
-    /// All bytes in memory from `at` on, up to the end of the file or of the published part. `None` if `at` is not in
-    /// memory. This takes one allocation; slices of the result need none.
+    /// A *span*: all hot bytes from `at` to the end of the file or of the published part. `None` if `at` is not hot.
+    /// This takes one allocation; slices of the result need none.
     #[must_use]
     pub fn hot_span(&self, at: PhysicalOffset) -> Option<Bytes> {
         self.hot_bytes(at).map(Bytes::from_owner)
@@ -253,7 +253,7 @@ impl CommitLog {
     /// copied from the file: at once if the page cache has them, otherwise only if `may_wait` is set.
     ///
     /// # Errors
-    /// When the read fails. That says nothing about other ranges of the log.
+    /// When the read fails. Other ranges of the log may still be readable.
     pub fn read(
         &self,
         at: PhysicalOffset,
@@ -461,7 +461,7 @@ impl CommitLog {
     /// Moves the start of the hot window forward, and releases the mapped pages before it.
     ///
     /// Keeping the whole log mapped would make pulls of old messages about a quarter cheaper. But a disk error would
-    /// then end the process, and a page that has left memory would stall the connections of the thread that reads it.
+    /// then end the process, and a thread that read an evicted page would stall all its connections.
     pub(crate) fn evict_old_pages(&self) {
         let old = self.hot_from.load(Ordering::Acquire);
         let new = self

@@ -1,10 +1,10 @@
 //! Prepares files and memory pages before they are needed, so that an append never creates a file, causes a page fault
-//! or waits for a disk. One thread prepares pages, another one the next file: syncing a new file may take a second on a
-//! busy disk, and pages are needed meanwhile.
+//! or waits for a disk. One thread prepares pages, and another creates the next file. They are separate because syncing
+//! a new file may take a second on a busy disk, and pages are needed meanwhile.
 //!
 //! An append may write up to the log offset `ready_until`. This offset can be in the spare, which is allocated, synced
 //! and mapped before the current file is full. The distance between the last append and `ready_until` depends on the
-//! load: it is short while few messages arrive, and doubles while appends use it up quickly.
+//! load: it is short while few messages arrive, and doubles whenever appends cover it quickly.
 //!
 //! An append first takes a `ticket`, and then calls `check_ready` for its pages, and `check_spare` and `take_spare` if
 //! it needs the next file. If they are not ready, its caller waits with the ticket (`wait`, or `changed_since` in async
@@ -15,7 +15,7 @@
 //! With `SYNC_FLUSH` the zeros are also synced. Overwriting blocks that are already on disk changes no file system
 //! metadata, so each later flush is a single write. To keep these syncs from delaying flushes of the current file, the
 //! spare is zeroed in advance, step by step as the current file fills. Zeros are synced in the current file only if it
-//! is the first after a start, or if messages arrive too quickly.
+//! is the first file since startup, or if messages arrive too quickly.
 //!
 //! Synced zeros make the disk write every byte twice, which pays off only for small flushes. So while flushes are
 //! large, the zeros are not synced, as with `ASYNC_FLUSH`.
@@ -51,16 +51,16 @@ const STEP_ALIGNMENT: i64 = io::ZEROS_LEN as i64;
 /// As [`STEP`], but for `SYNC_FLUSH`, where each step is synced. A flush may have to wait behind a whole step.
 const SYNCED_STEP: i64 = 512 << 10;
 /// Synced zeros are written in pieces of this size. Linux may cache each piece as one large page (a folio), and writes
-/// all of a mapped folio to disk if one byte has changed. So this is the least that a small flush writes.
+/// all of a mapped folio to disk if one byte has changed. So even a tiny flush writes this many bytes.
 const SYNCED_PIECE: usize = 4 << 10;
-/// From this average size of flushes on, synced zeros cost more time than they save.
+/// If the average flush has at least this many bytes, synced zeros cost more time than they save.
 const LARGE_FLUSH: i64 = 32 << 10;
 const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 /// If pages are needed again within this time, the load is high.
 const HIGH_LOAD_INTERVAL: Duration = Duration::from_millis(20);
 /// If no pages are needed for this time, there is no load.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
-/// Unsynced files may take this fraction (1/n) of the capacity of the log's cache of open files.
+/// Unsynced log files stay open. They may fill at most 1/n of the log's cache of open files.
 const UNSYNCED_DIVISOR: usize = 8;
 
 enum SpareStep {
@@ -278,7 +278,7 @@ impl Preallocator {
         changed
     }
 
-    /// Waits until the state has changed since the ticket was issued. Returns false if it has not until `deadline`.
+    /// Waits until the state has changed since the ticket was issued. Returns false if `deadline` passes first.
     pub(crate) fn wait(&self, ticket: RoomTicket, deadline: Instant) -> bool {
         if self.log.disk.is_without_threads() {
             self.run_inline();
@@ -303,7 +303,7 @@ impl Preallocator {
     }
 
     /// Prepares one step of pages, aiming at `ahead` ready bytes after the log's end. Returns whether there was work,
-    /// or `None` after a failure, which appends then get as their refusal.
+    /// or `None` after a failure. Appends are then refused with that error.
     fn fill_pages(&self, ahead: i64) -> Option<bool> {
         match self.prepare_step(ahead) {
             Ok(has_worked) => {
@@ -484,9 +484,9 @@ impl Preallocator {
         Ok(())
     }
 
-    /// Bounds the number of open files: syncs the file that lies `max_unsynced + 1` files before the new one, unless a
-    /// flush has done that. A file stays open until it is synced, and thousands of small files can fill up between two
-    /// flushes.
+    /// Limits the number of open files. A file stays open until it is synced, and thousands of small files can fill up
+    /// between two flushes. So this syncs the file that lies `max_unsynced + 1` files before the new one, unless a
+    /// flush has done so.
     fn limit_unsynced_files(&self, new_base: i64) {
         let max_unsynced =
             (self.log.disk.file_caches().log.capacity() / UNSYNCED_DIVISOR).max(2) as i64;
@@ -557,7 +557,7 @@ impl Preallocator {
             return Ok(false);
         };
         let syncs_zeros = self.syncs_zeros();
-        // An append that waits already gets all its pages with one sync.
+        // If an append is already waiting, prepare all its pages with one sync.
         let step = if syncs_zeros {
             SYNCED_STEP.max(requested_until - from)
         } else {

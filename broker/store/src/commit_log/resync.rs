@@ -1,7 +1,8 @@
 //! Finds the intact records around a damaged range of the commit log, where record boundaries are unknown.
 //!
-//! A *candidate* is an offset with a magic number and a header that states this very offset. A message body can contain
-//! bytes that look like a whole record, an *imitation*. A *chain* is a run of consecutive intact records.
+//! A *candidate* is an offset where a record seems to begin: there is a magic number, and the header states this very
+//! offset. An *imitation* is a part of a message body that looks like a whole record. A *chain* is a run of consecutive
+//! intact records.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -100,8 +101,8 @@ impl RecordSearch {
     /// which is a record boundary. `queued_in` returns the records that the consume queues list in a range.
     ///
     /// A valid checksum does not prove a record real, because a producer can put a whole chain of imitations into a
-    /// body. But such a chain ends within that body. So a record is accepted only if a consume queue refers to its
-    /// chain, or if the chain reaches an offset that cannot be inside the same body.
+    /// body. But such a chain ends within that body. So a record is accepted only if a consume queue refers to a record
+    /// of its chain, or if the chain reaches too far to lie within one body.
     pub(crate) fn end_of_damage(
         &mut self,
         damaged_at: i64,
@@ -140,8 +141,8 @@ impl RecordSearch {
             let at = self.scanner.position();
             match self.scanner.step(i64::MAX)? {
                 Step::Record(_) => {}
-                // Only zeros follow a real end mark. Any other byte is the rest of a record whose body imitates an end
-                // mark, so the chain breaks here.
+                // Only zeros follow a real end mark. If other bytes follow, the mark is an imitation in some record's
+                // body, so the chain breaks here.
                 Step::EndOfFile => {
                     let rest = self.scanner.peek(at, LONGEST_RECORD)?;
                     return Ok(rest
@@ -157,7 +158,7 @@ impl RecordSearch {
     }
 }
 
-/// The offset of the first intact record from `from` on, or else the end of the log. It may be an imitation in a body.
+/// The offset of the first intact record from `from` on, or else the end of the log. The record may be an imitation.
 pub fn next_intact_record(log: &CommitLog, from: i64) -> Result<i64, StoreError> {
     let end = log.max_offset().get();
     let found =

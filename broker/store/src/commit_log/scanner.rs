@@ -65,7 +65,7 @@ enum Source {
     Files(Arc<Vec<Arc<LogFile>>>),
 }
 
-/// `bytes` starts at log offset `at`.
+/// The bytes that the scanner has loaded. They start at log offset `at`.
 #[derive(Debug, Default)]
 struct Window {
     at: i64,
@@ -109,7 +109,7 @@ impl Window {
 }
 
 impl LogScanner {
-    /// Reads the open log from `at` on. Checks the checksums only of records that it reads from disk.
+    /// Reads the open log from `at` on. Verifies the checksums of cold records only.
     #[must_use]
     pub fn over(log: Arc<CommitLog>, at: i64) -> Self {
         Self {

@@ -3,12 +3,12 @@
 //! While the store runs, `read::rebuild` repairs wrong entries. It notes the queue's `generation`, computes the correct
 //! entries from the log, compares them with `stored_entries`, and writes them with `replace`.
 //!
-//! Lost entries are detected with the queue list, in which each checkpoint records every queue's `extent`. At startup,
-//! recovery compares the queue's files with that extent:
+//! Lost entries are detected with the queue list. At each checkpoint, it records every queue's `extent`: the range of
+//! its entries on disk. At startup, recovery compares the queue's files with that extent:
 //!
 //! 1. `confirm_end` and `has_lost_first_entries` detect entries that are missing at either end. Such a queue is rebuilt
 //!    from the log.
-//! 2. If the log itself has lost the queue's last messages, `restore_end` fills their offsets.
+//! 2. If the log itself has lost the queue's last messages, `restore_end` adds fillers at their offsets.
 
 use std::ops::Range;
 use std::sync::atomic::Ordering;
@@ -66,8 +66,8 @@ impl ConsumeQueue {
     }
 
     /// Widens the queue's bounds to include an intact record that was found in the log, so that its wrong entry can be
-    /// rebuilt. The wrong entry may have narrowed them in two ways: if it looked expired, the minimum offset has moved
-    /// past it; if it was a filler at the queue's end, `physical_end` stops short of the record.
+    /// rebuilt. The wrong entry may have narrowed the bounds in two ways. If it looked expired, the minimum offset has
+    /// moved past it. If it was a filler at the queue's end, `physical_end` stops short of the record.
     pub(crate) fn extend_to_record(
         &self,
         queue_offset: i64,
@@ -87,8 +87,8 @@ impl ConsumeQueue {
         self.writer.lock().generation
     }
 
-    /// Overwrites the entries from `first` on, which lie in one file, unless the queue is no longer of that
-    /// `generation`. Returns whether it did.
+    /// Overwrites the entries from `first` on, which must lie in one file. Does nothing if the queue's generation is no
+    /// longer `generation`. Returns whether it wrote.
     pub(crate) fn replace(
         &self,
         first: i64,
@@ -140,25 +140,26 @@ impl ConsumeQueue {
         Ok(true)
     }
 
-    /// Used in recovery. Whether the queue now starts later than `listed_first`, the start in the queue list, although
-    /// the missing messages may still be in the log.
+    /// Used in recovery. Whether entries are missing at the queue's start, although their messages may still be in the
+    /// log. `listed_first` is the start according to the queue list.
     pub(super) fn has_lost_first_entries(
         &self,
         listed_first: i64,
         log_min: i64,
     ) -> Result<bool, StoreError> {
         let first = self.stored_min();
-        // The missing messages precede the first remaining one in the log. If that one is at `log_min` or below,
-        // retention has deleted them, and nothing is lost. A filler has no log offset, so it proves nothing.
+        // The missing messages precede the first remaining message in the log. If that message is at `log_min` or
+        // below, retention has deleted them, and nothing is lost. A filler has no log offset, so with a filler the
+        // messages may still exist.
         let may_follow_retained_message =
             |entry: QueueEntry| entry.is_filler() || entry.physical_offset > log_min;
         Ok(first > listed_first && self.entry(first)?.is_some_and(may_follow_retained_message))
     }
 
     /// Used at the end of recovery, if the queue's last messages may have been lost in a damaged range of the log. Adds
-    /// fillers up to the end that the queue's files had before the restart, or up to `listed_next`, the end in the
-    /// queue list, if that is higher. If new messages reused these offsets, consumers that are already past them would
-    /// skip those messages.
+    /// fillers, so that their offsets are not reused: consumers that are already past those offsets would skip the new
+    /// messages. The fillers reach the end that the queue's files had before the restart, or `listed_next` (the end in
+    /// the queue list) if that is higher.
     pub(super) fn restore_end(&self, listed_next: i64) -> Result<(), StoreError> {
         let mut writer = self.writer.lock();
         let next = writer.next_before_restart.max(listed_next);
@@ -169,8 +170,8 @@ impl ConsumeQueue {
             // A gap above `MAX_GAP` would indicate damage, and is not filled.
             self.pad(&mut writer, next, WhenFull::KeepInMemory)?;
             drop(writer);
-            // Recovery has erased the entries that showed these offsets to be in use, so flush the filler now. If the
-            // disk is full, a later flush writes it.
+            // Recovery has erased the old entries, so only the fillers show that these offsets are in use. Flush them
+            // now. If the disk is full, a later flush writes them.
             let _ = self.flush();
         }
         Ok(())

@@ -1,10 +1,10 @@
 //! Keeps recovery from bringing deleted topics back. Deleting a topic removes its consume queues, but its records stay
-//! in the commit log, so recovery must know which ones to skip. There are two sources:
+//! in the commit log, so recovery must know which ones to skip. It learns of deletions from two sources:
 //!
 //! 1. Recorded deletions. The queue list names the existing queues, and each deleted topic with the log offset of its
 //!    deletion.
-//! 2. Inferred deletions. The store may also have been used by a RocketMQ 4.9.8 broker, which records none. If a record
-//!    was once dispatched and its queue no longer exists, the queue must have been deleted.
+//! 2. Inferred deletions. The store may also have been used by a RocketMQ 4.9.8 broker, which does not record
+//!    deletions. If a record was once dispatched and its queue no longer exists, the queue must have been deleted.
 //!
 //! If mini-MQ wrote the store's checkpoint, `from_queue_list` uses both sources. If RocketMQ did, the queue list is not
 //! up to date, and only `by_empty_folders` can be used.
@@ -23,8 +23,8 @@ pub(crate) type QueueIdsByTopic = HashMap<Box<str>, HashSet<i32>>;
 #[derive(Debug, Default)]
 pub(crate) struct Deletions {
     deleted: DeletedTopics,
-    /// Deleted topics for which recovery cannot tell which queue entries predate the deletion, as after a crash during
-    /// it. Their queues are removed and rebuilt from the whole log, so a missing queue proves nothing.
+    /// Deleted topics whose old entries cannot be told from newer ones, as after a crash during the deletion. Recovery
+    /// itself removes their queues and rebuilds them from the whole log, so a missing queue does not imply a deletion.
     topics_to_rebuild: TopicsToRebuild,
     /// Whether the queue list was damaged, so that any topic may have an unlisted deletion.
     is_incomplete: bool,
@@ -62,8 +62,8 @@ impl Deletions {
             let queues = known.entry(lost.topic.as_str().into()).or_default();
             queues.insert(lost.queue_id);
         }
-        // Below `entered_offset`, every record has had an entry in a listed queue. A checkpoint without that field
-        // falls back to the offset up to which the entries are on disk. Only the flushed part of the log counts.
+        // Below `entered_offset`, every record has had an entry in a listed queue. If the checkpoint lacks that field,
+        // use the dispatched offset. Only the flushed part of the log counts.
         let flushed = checkpoint.flushed_offset.unwrap_or(0);
         let dispatched_below = checkpoint.entered_offset.or(checkpoint.dispatched_offset);
         Self {
@@ -91,15 +91,15 @@ impl Deletions {
         on_disk: QueueIdsByTopic,
     ) -> Self {
         let mut queue_list = QueueList::new(Path::new(""));
-        // `from_queue_list` learns the listed queues only from `lost()`, which has those without files. The closure
-        // answers "no files" for every queue, so that it gets them all.
+        // `from_queue_list` learns the listed queues only from `lost()`, which returns the queues without files. The
+        // closure answers "no files" for every queue, so that `lost()` returns them all.
         queue_list.load_text(text, |_, _| false);
         queue_list.complete_interrupted_deletions();
         Self::from_queue_list(checkpoint, &queue_list, on_disk)
     }
 
-    /// Whether to ignore a record: it precedes a recorded deletion of its topic, or it once had an entry in a queue
-    /// that no longer exists. The latter does not count for queues that recovery itself has removed for a rebuild.
+    /// Whether to ignore a record. That is so if it precedes a recorded deletion of its topic, or if it once had an
+    /// entry in a queue that no longer exists. A queue that recovery itself has removed for a rebuild does not count.
     pub(crate) fn is_deleted(&self, record: &RecordRef<'_>) -> bool {
         let (topic, at) = (record.topic(), record.physical_offset());
         let deleted_below = self.deleted.get(topic);
@@ -109,8 +109,8 @@ impl Deletions {
                 && self.inferred.contains(topic, record.queue_id()))
     }
 
-    /// Whether the exact offset of the topic's deletion may be unknown. The records that `is_deleted` lets through may
-    /// then belong to both the deleted topic and its recreation.
+    /// Whether the exact offset of the topic's deletion may be unknown. `is_deleted` may then let through records of
+    /// both the deleted topic and the recreated one.
     pub(crate) fn may_span_deletion(&self, topic: &str) -> bool {
         self.is_incomplete || self.topics_to_rebuild.contains(topic)
     }

@@ -8,7 +8,7 @@ use super::segments::Segments;
 use super::{Blocking, ReadError};
 use crate::error::StoreError;
 
-/// A tag field with at most this value is the address of a unit. Hashes and times are never that small.
+/// A tags code with at most this value is the address of a unit. Hashes and times are never that small.
 const MAX_ADDRESS: i64 = i32::MIN as i64 - 1;
 
 /// Bytes of a unit without its bit map.

@@ -1,7 +1,7 @@
 //! Finds the end of a queue's entries in its files, at startup.
 //!
 //! A store may have far more queues than open files, so each later step of recovery would have to open a queue's file
-//! again. To spare them that, loading leaves the last entries in memory, and notes what else they will ask for.
+//! again. To avoid that, loading keeps the last entries in memory, along with the other facts that those steps need.
 
 use std::sync::atomic::Ordering;
 
@@ -24,7 +24,8 @@ pub(super) struct OnDisk {
     pub(super) physical_end: i64,
     /// Whether bytes after the last entry must be erased.
     pub(super) dirty: bool,
-    /// After a crash, even zeros after the last entry need a sync: the last run may have erased entries there.
+    /// After a crash, even zeros after the last entry need a sync: the crashed run may have erased entries there
+    /// without syncing.
     pub(super) follows_crash: bool,
 }
 
@@ -38,7 +39,7 @@ struct Scanned {
     first: Option<QueueEntry>,
     /// At most [`TAIL_ENTRIES`].
     last_entries: Vec<u8>,
-    /// False also if that is not known.
+    /// Also false if it is unknown what follows.
     is_followed_by_zeros: bool,
 }
 
@@ -65,9 +66,9 @@ impl Scanned {
 }
 
 impl ConsumeQueue {
-    /// Finds the end of the entries on disk: the first entry that is unwritten, or whose record lies before that of its
-    /// predecessor. After an unclean stop, the bytes after that end are not reliable. The entries of records below the
-    /// log offset `flushed_below` are known to be on disk.
+    /// Finds the end of the entries on disk: the first entry that is unwritten or out of log order. After an unclean
+    /// stop, the bytes after that end are not reliable. The entries of records below the log offset `flushed_below` are
+    /// known to be on disk.
     ///
     /// If files are missing in the middle, discards all files so that the queue is rebuilt from the log, and returns
     /// the queue offset of its next message.
@@ -135,7 +136,7 @@ impl ConsumeQueue {
         Ok(contiguous_starts[index])
     }
 
-    /// Reads the valid entries from the address `from` on. The files have only a hole after `data_end`.
+    /// Reads the valid entries from the address `from` on. After `data_end` there is only the hole of a sparse file.
     fn scan(&self, from: i64, data_end: i64) -> Result<Scanned, StoreError> {
         let mut scanned = Scanned {
             end: from / ENTRY_BYTES,
@@ -143,8 +144,9 @@ impl ConsumeQueue {
         };
         loop {
             let address = scanned.end * ENTRY_BYTES;
-            // Reading a hole fills the page cache with zeros, so read into it only if the entries reach it. One more
-            // may follow then, because a sparse copy of a file can turn a tags code of 0 into a hole.
+            // Reading a hole fills the page cache with zeros, so read into it only if the entries reach it. In that
+            // case one more entry may follow, because a sparse copy of a file can turn an entry's last bytes, a tags
+            // code of 0, into a hole.
             let len = match data_end - address {
                 before_hole @ ENTRY_BYTES.. => before_hole.min(WALK_BATCH_ENTRIES * ENTRY_BYTES),
                 _ => SEARCH_BATCH_ENTRIES * ENTRY_BYTES,

@@ -13,8 +13,8 @@ use super::queue::ConsumeQueue;
 use crate::error::StoreError;
 
 impl ConsumeQueue {
-    /// Hides the entries of records below `low_watermark`, also those that are added later. Writes nothing, so it works
-    /// on a full disk.
+    /// Hides the entries of records below `low_watermark`, including entries that are added later. Writes nothing, so
+    /// it works on a full disk.
     pub(super) fn raise_low_watermark(&self, low_watermark: i64) -> Result<(), StoreError> {
         loop {
             let writer = self.writer.lock();
@@ -71,8 +71,8 @@ impl ConsumeQueue {
 
     /// Finds the first valid entry in `queue_offsets`, and returns its (queue offset, commit log offset).
     ///
-    /// Skips fillers, and a damaged entry that is out of order with its predecessor: its log offset is too low, so the
-    /// binary search would wrongly hide the messages before it.
+    /// Skips fillers. Also skips an entry that is out of order with its predecessor. Its log offset is damaged and too
+    /// low, so the binary search would wrongly hide the messages before it.
     fn first_message_in(
         &self,
         queue_offsets: Range<i64>,

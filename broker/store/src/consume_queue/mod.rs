@@ -8,7 +8,8 @@
 //!   whose files are missing or unusable is *lost*, and is rebuilt from the log.
 //! - A topic is deleted *below* a log offset. Earlier records belong to the deleted topic, and later ones to a
 //!   *recreated* topic of the same name.
-//! - A queue's *generation* changes when it is truncated or reset, after which its offsets may go to other messages.
+//! - A queue's *generation* changes when it is truncated or reset, since its offsets may then be given to other
+//!   messages.
 
 use std::path::PathBuf;
 

@@ -1,5 +1,5 @@
-//! Spreads a step of recovery over several threads. After a reboot, each queue costs a few small reads from the disk,
-//! which can serve many of them at once.
+//! Spreads a step of recovery over several threads. After a reboot, each queue costs a few small reads, and a disk can
+//! serve many reads at once.
 
 use std::panic::resume_unwind;
 use std::sync::atomic::{AtomicUsize, Ordering};

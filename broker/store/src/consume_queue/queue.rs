@@ -45,6 +45,7 @@ pub(super) const MAX_GAP: i64 = 1 << 24;
 pub enum Pushed {
     /// The entry was added and can be read.
     Added,
+    /// The record already has its entry.
     Present,
     /// An older record has this queue offset, so the new one gets no entry.
     NumberTaken,
@@ -76,7 +77,7 @@ pub struct ConsumeQueue {
     pub(super) max: AtomicI64,
     /// No intact entry from `min` on refers to a record below this log offset.
     pub(super) min_log_offset: AtomicI64,
-    /// Held while the log is searched for damaged entries' records. Locked before `writer`.
+    /// Held while the log is searched for the records of damaged entries. Locked before `writer`.
     pub(crate) rebuilding: Mutex<()>,
     /// The log offset below which the topic's messages are hidden. Changed with the lock `writer`.
     pub(super) low_watermark: AtomicI64,
@@ -96,12 +97,12 @@ pub(super) struct Writer {
     pub(super) written: i64,
     /// End of the last record with an entry, in the commit log.
     pub(super) physical_end: i64,
-    /// As `physical_end`, but ignoring damaged records, whose filler entries have no log offset.
+    /// As `physical_end`, but not counting damaged records, which get only a filler.
     message_end: i64,
     /// The end of the entries that are on disk for sure.
     pub(super) synced: QueueEnd,
-    /// The next queue offset before the restart, according to the entries that recovery found for the surviving part of
-    /// the log.
+    /// The queue's next offset before the restart, as its files showed it. Entries beyond the recovered end of the log
+    /// do not count.
     pub(super) next_before_restart: i64,
     /// Whether there is no entry yet, in the files or in memory.
     pub(super) empty: bool,
@@ -221,7 +222,7 @@ impl ConsumeQueue {
             return Ok(Pushed::Refused);
         }
         let physical_end = record.end().get();
-        // Records arrive in log order, so one that ends no later than the last entry's record was added before.
+        // Records arrive in log order, so a record that ends at or before `physical_end` already has its entry.
         if physical_end <= writer.physical_end {
             return Ok(Pushed::Present);
         }
@@ -348,7 +349,7 @@ impl ConsumeQueue {
         Ok(max)
     }
 
-    /// Lets an empty queue continue at `queue_offset`, although the earlier messages exist neither here nor in the log.
+    /// Lets an empty queue continue at `queue_offset`, although neither the queue nor the log has the earlier messages.
     pub(crate) fn begin_at(&self, queue_offset: i64) {
         let mut writer = self.writer.lock();
         if writer.empty && queue_offset > writer.next {
@@ -425,14 +426,14 @@ impl ConsumeQueue {
         let unwritten = writer.next.abs_diff(writer.written);
         match when_full {
             WhenFull::Fail => self.write_pending(writer),
-            // Try only when the backlog has doubled, because each attempt copies all unwritten entries.
+            // Try to write only when the backlog has doubled, because each attempt copies all unwritten entries.
             WhenFull::KeepInMemory if unwritten.is_power_of_two() => self.write_if_room(writer),
             WhenFull::KeepInMemory => Ok(()),
         }
     }
 
-    /// As `write_pending`, but on a full disk the entries just stay in memory. A queue with extension units still
-    /// fails, because the end of the units is determined from their files.
+    /// As `write_pending`, but on a full disk the entries just stay in memory. For a queue with extension units it
+    /// still fails, because recovery reads their files to find where the units end.
     pub(super) fn write_if_room(&self, writer: &mut Writer) -> Result<(), StoreError> {
         match self.write_pending(writer) {
             Err(error) if error.lacks_space() && self.ext_files.is_none() => Ok(()),
@@ -541,7 +542,7 @@ impl ConsumeQueue {
         out.truncate(*read.as_ref().unwrap_or(&0));
         read?;
         if !out.is_empty() {
-            // If the oldest of these entries has left the memory meanwhile, fewer entries are returned.
+            // Add the entries that are in memory. If the oldest of them has been dropped meanwhile, none is added.
             self.tail.lock().try_copy(in_memory_from, end, out);
         }
         Ok(())
@@ -555,7 +556,7 @@ impl ConsumeQueue {
         Ok(entries(&bytes).next().filter(QueueEntry::is_written))
     }
 
-    /// The extension unit of an entry. `None` if its tag field refers to none, or if the unit cannot be read.
+    /// The extension unit of an entry. `None` if its tags code is not an address, or if the unit cannot be read.
     pub fn ext_unit(
         &self,
         tags_code: i64,
@@ -624,7 +625,7 @@ impl ConsumeQueue {
         self.files.start_writeback(self.max_offset() * ENTRY_BYTES)
     }
 
-    /// Called when the written entries are synced. Has no effect if other entries have replaced them meanwhile.
+    /// Called when the written entries are synced. Has no effect if the queue was reset or truncated meanwhile.
     pub(super) fn set_flushed(&self, written: FlushPoint) {
         let mut writer = self.writer.lock();
         if writer.generation == written.generation {
@@ -736,7 +737,8 @@ impl Writer {
 }
 
 impl Tail {
-    /// Continues at the queue offset `next`, and keeps the entries before it unless a gap would follow them.
+    /// Continues at the queue offset `next`. Keeps the entries before `next` if they reach up to it, and otherwise
+    /// drops all.
     fn end_at(&mut self, next: i64) {
         match usize::try_from(next - self.from).map(|kept| kept.saturating_mul(ENTRY_LEN)) {
             Ok(len) if len <= self.bytes.len() => self.bytes.truncate(len),

@@ -1,6 +1,6 @@
 //! The file `queues` in the store's root folder. It lists the consume queues that existed at the last flush, so that
-//! recovery can detect missing ones, and the deleted topics, so that recovery does not revive them from the commit log.
-//! RocketMQ ignores the file.
+//! recovery can detect missing ones. It also lists the deleted topics, so that recovery does not revive them from the
+//! commit log. RocketMQ ignores the file.
 //!
 //! A deletion that the journal records is undone if its record is truncated from the log.
 //!
@@ -11,7 +11,8 @@
 //! * `TOPIC QUEUE_ID NEXT_OFFSET empty`: a queue without files, because all its messages have expired.
 //! * `TOPIC deleted BELOW [PREVIOUS]`: the topic's messages below log offset `BELOW` are deleted; later ones belong to
 //!   a new topic of the same name. The line stays while the log starts below `BELOW`. `PREVIOUS` is present if a
-//!   journal record, ending at `BELOW`, deleted the topic. It is the offset of the topic's previous deletion, or 0.
+//!   journal record, ending at `BELOW`, deleted the topic. `PREVIOUS` is the offset of the topic's previous deletion,
+//!   or 0.
 //! * `TOPIC deleting FROM`: a deletion started when the log ended at `FROM`. Earlier messages are deleted; later ones
 //!   may belong to the old topic or a new one. The line is written before queue offsets restart at 0, and a `deleted`
 //!   line replaces it.
@@ -93,8 +94,8 @@ pub(super) struct QueueList {
     pub(super) lacks_deletions: bool,
 }
 
-/// Deleted topics for which recovery cannot tell which queue entries belong to the deleted topic. Their queues are
-/// rebuilt from the whole log.
+/// Deleted topics whose old queue entries cannot be told from those of a recreated topic. Their queues are rebuilt from
+/// the whole log.
 pub(super) type TopicsToRebuild = BTreeSet<Box<str>>;
 
 impl QueueList {
@@ -147,9 +148,9 @@ impl QueueList {
         Ok(true)
     }
 
-    /// Discards the deletions of a damaged file, where a wrong name or offset would hide messages. The queues of these
-    /// topics are rebuilt from the whole log. The journal has all deletions, and applies them again before the broker
-    /// serves.
+    /// Discards the deletions that a damaged file lists, because a wrong name or offset would hide messages. The queues
+    /// of these topics are rebuilt from the whole log. The journal has all deletions, and applies them again before the
+    /// broker serves.
     fn leave_deletions_to_journal(&mut self) {
         self.topics_to_rebuild
             .extend(std::mem::take(&mut *self.deleted.write()).into_keys());
@@ -246,7 +247,8 @@ impl QueueList {
         self.deleted.read()
     }
 
-    /// Records that messages of a topic below this log offset belong to a deleted topic. All of them must be on disk.
+    /// Records that messages of a topic below this log offset belong to a deleted topic. The log must be on disk up to
+    /// there.
     pub(super) fn set_deleted(&mut self, topic: &str, below: i64) {
         self.deleting.remove(topic);
         let mut deleted = self.deleted.write();
@@ -257,16 +259,16 @@ impl QueueList {
         }
     }
 
-    /// As [`QueueList::set_deleted`], for a deletion that counts only as long as the log has the record that ends at
-    /// `below`.
+    /// As [`QueueList::set_deleted`], for a deletion by the journal record that ends at `below`. The deletion counts
+    /// only while the log has that record.
     pub(super) fn set_deleted_by_record(&mut self, topic: &str, below: i64) {
         let previous_below = self.deleted.read().get(topic).copied().unwrap_or(0);
         self.set_deleted(topic, below);
         self.previous_deletions.insert(topic.into(), previous_below);
     }
 
-    /// Records that the deletion of a topic starts. Messages below this log offset, all of which must be on disk,
-    /// will belong to the deleted topic, and the offsets of its queues will start at 0.
+    /// Records that the deletion of a topic starts. Its messages below the log offset `from` will count as deleted, and
+    /// its queues will start at 0 again. The log must be on disk up to `from`.
     pub(super) fn begin_deletion(&mut self, topic: &str, from: i64) {
         self.deleting.insert(topic.into(), from);
     }
@@ -293,8 +295,9 @@ impl QueueList {
     /// Called in recovery. Returns whether to remove a queue, because its topic was deleted or is to be rebuilt. Also
     /// marks the topic for a rebuild if it is unclear whether the queue predates the deletion.
     pub(super) fn should_remove(&mut self, queue: &ConsumeQueue, was_clean_shutdown: bool) -> bool {
-        // A queue is matched to the deleted or the recreated topic by the log offset of its last record. Fillers have
-        // no log offset. So after a crash, a queue with only filler cannot be matched, and is rebuilt.
+        // The log offset of a queue's last record tells whether the queue belongs to the deleted or the recreated
+        // topic. Fillers have no log offset. So after a crash, a queue with only fillers could belong to either, and is
+        // rebuilt.
         let has_only_filler =
             !was_clean_shutdown && queue.max_offset() > 0 && queue.physical_end() == 0;
         if has_only_filler && self.deleted.read().contains_key(queue.topic()) {
@@ -329,8 +332,8 @@ impl QueueList {
         queue.is_deleted()
             || self.deleted.read().get(queue.topic()).is_some_and(|below| {
                 // The queue's last record ends at or before the deletion. An end of 0 means that no entry refers to a
-                // record. That is excluded, since the queue may belong to the recreated topic and start with damaged
-                // messages.
+                // record. Such a queue does not count as deleted, since it may belong to the recreated topic and start
+                // with damaged messages.
                 (1..=*below).contains(&queue.physical_end())
             })
     }
@@ -363,8 +366,8 @@ impl QueueList {
                 end.next, end.physical
             ));
         }
-        // A deletion is listed only while the log reaches back before it, so no message of a recreated topic can have
-        // expired yet. An empty queue must therefore belong to the deleted topic, and is left out.
+        // A deletion is listed only while the log starts before it, so no message of a recreated topic can have expired
+        // yet. An empty queue must therefore belong to the deleted topic, and is left out.
         (!self.deleted.read().contains_key(topic))
             .then(|| format!("{topic}\t{id}\t{next_offset}\t{EMPTY}\n"))
     }

@@ -49,9 +49,9 @@ pub(crate) struct Segments {
     shared: Arc<SegmentIo>,
     /// Whether files were created or deleted since the folder was synced.
     folder_dirty: AtomicBool,
-    /// The starts of the files that may be open. Locked while a file is opened or deleted. Otherwise the descriptor of
-    /// a deleted file could stay in the cache, and later writes would go there instead of to a new file with the same
-    /// name.
+    /// The starts of the files that may be open. Locked while a file is opened or deleted. Without the lock, the
+    /// descriptor of a deleted file could stay in the cache, and later writes would go there instead of to a new file
+    /// with the same name.
     opened: Mutex<BTreeSet<i64>>,
 }
 
@@ -138,7 +138,8 @@ impl Segments {
     }
 
     /// As [`Segments::list`], when the store is opened. Also checks the lengths: a file that is too short is extended.
-    /// A file that is too long or misaligned is an error, because the configured file size is not that of the store.
+    /// A file that is too long or misaligned is an error, because it shows that the store was written with another file
+    /// size.
     pub(crate) fn load(&self) -> Result<Vec<i64>, StoreError> {
         let files = self.list_with_lengths()?;
         let len = self.file_len as u64;
@@ -314,7 +315,8 @@ impl Segments {
         }
     }
 
-    /// The address from which the file that starts at `start` is known to be a hole, or else the file's end.
+    /// The address at which the file's trailing sparse hole begins, or the file's end if no hole is known. The file
+    /// starts at `start`.
     pub(crate) fn data_end(&self, start: i64) -> Result<i64, StoreError> {
         let hole = self.open(start)?.and_then(|file| file.trailing_hole());
         Ok(start + hole.map_or(self.file_len, |hole| hole as i64))

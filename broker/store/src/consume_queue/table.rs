@@ -11,9 +11,9 @@
 //! 6. `finish_recovery` keeps the offsets of damaged messages from being reused.
 //!
 //! A topic is deleted in one of two ways. If a journal record announces the deletion, `delete_below` is enough, since a
-//! restart replays that record. Without such a record, only the queue list can tell recovery: the store calls
-//! `begin_deletion`, persists the list (or calls `cancel_deletion` if that fails), restarts the topic's queue offsets
-//! at 0, and calls `delete_topics`.
+//! restart replays that record. Without such a record, recovery can learn of the deletion only from the queue list. The
+//! store then calls `begin_deletion`, persists the list (or calls `cancel_deletion` if that fails), restarts the
+//! topic's queue offsets at 0, and calls `delete_topics`.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -42,8 +42,8 @@ use crate::record_location::RecordPlace;
 /// file system one commit instead of one for each file.
 const MAX_INDIVIDUAL_SYNCS: usize = 16;
 
-/// A flush of many queues waits for the disk after this many. Each queue costs a random write, and a sync of the commit
-/// log, for which sends wait, gets its turn only after the writes that the disk has been given before.
+/// A flush of many queues waits for the disk after this many. Each queue costs a random write. Sends wait for syncs of
+/// the commit log, and the disk performs such a sync only after all earlier writes.
 pub(super) const WRITEBACK_BATCH_QUEUES: usize = 128;
 
 /// The file system is synced after this many queues. Only that sync writes their inodes, all at once, and a sync of the
@@ -58,7 +58,7 @@ pub struct ConsumeQueues {
     settings: QueueSettings,
     segment_io: Arc<SegmentIo>,
     topics: DashMap<Box<str>, Queues>,
-    /// By topic.
+    /// The low watermark of each topic that has one.
     low_watermarks: DashMap<Box<str>, i64>,
     queue_list: Mutex<QueueList>,
     deleted: Arc<RwLock<DeletedTopics>>,
@@ -217,7 +217,7 @@ impl ConsumeQueues {
     }
 
     /// Removes the entries of records that end after `physical`, the new end of the log, and erases old bytes after
-    /// them. Queues whose files and messages are lost continue with their previous offset.
+    /// them. A queue that has lost both its files and its messages continues at its previous end offset.
     pub(crate) fn truncate(&self, physical: i64) -> Result<(), StoreError> {
         let needs_sync = AtomicBool::new(false);
         self.try_for_each_queue(|q| {
@@ -225,8 +225,9 @@ impl ConsumeQueues {
             Ok(())
         })?;
         let mut queue_list = self.queue_list.lock();
-        // Recovery takes an entry as proof that the log once reached its record, so no power cut may bring the erased
-        // ones back. If the truncation was requested, an interrupted attempt may have erased them without a sync.
+        // Recovery takes an entry as proof that the log once reached its record. So sync, to keep a power cut from
+        // bringing erased entries back. Also sync if the truncation was requested: an interrupted earlier attempt may
+        // have erased entries without a sync.
         if (needs_sync.into_inner() || queue_list.is_truncating())
             && self.segment_io.disk.exists(self.folder())
         {
@@ -300,9 +301,8 @@ impl ConsumeQueues {
         Ok(())
     }
 
-    /// The last step of recovery. Pads the queues whose last messages may have been lost in damaged ranges of the log,
-    /// which end at `holes_end`, so that their offsets are not reused. Returns how many damaged queues recovery has
-    /// found.
+    /// The last step of recovery. The log's damaged ranges end at `holes_end`. A queue may have lost its last messages
+    /// in them, and is padded so that those offsets are not reused. Returns how many damaged queues recovery has found.
     pub(crate) fn finish_recovery(&self, holes_end: i64, log_end: i64) -> Result<u64, StoreError> {
         let mut queue_list = self.queue_list.lock();
         let is_before_hole = |queue: &ConsumeQueue| queue.physical_end() < holes_end;
@@ -349,8 +349,7 @@ impl ConsumeQueues {
         Ok(!topics.is_empty())
     }
 
-    /// The deleted topics whose messages may still be in the log, each with the log offset below which those messages
-    /// lie.
+    /// The deleted topics whose messages may still be in the log, each with the log offset of its deletion.
     pub fn deleted_topics(&self) -> Vec<(Box<str>, i64)> {
         self.deleted.read().clone().into_iter().collect()
     }
@@ -420,7 +419,7 @@ impl ConsumeQueues {
         &self.settings.folder
     }
 
-    /// The start offsets of the records in `range`, sorted, as far as entries on disk contain them.
+    /// The records that start in `range` according to the queues' entries, sorted.
     pub(crate) fn record_starts(
         &self,
         range: &Range<PhysicalOffset>,
@@ -454,7 +453,7 @@ impl ConsumeQueues {
             unflushed.iter().try_for_each(|q| q.flush())?;
             // The cache of open files may have closed a file before it was synced, and the kernel may then forget that
             // a write to it failed. Only a sync of the whole file system still reports the failure. Do that in a
-            // complete flush (`min_pages == 0`), on which a checkpoint will rely.
+            // complete flush (`min_pages == 0`), because a checkpoint relies on it.
             let has_closed_files = self.segment_io.open_files.evictions()
                 != self.synced_evictions.load(Ordering::Relaxed);
             if min_pages == 0 && has_closed_files && self.segment_io.disk.exists(self.folder()) {

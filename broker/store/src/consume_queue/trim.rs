@@ -12,8 +12,7 @@
 //! 4. [`ConsumeQueue::truncate`] removes entries of records that the log no longer has, and erases old bytes after the
 //!    end, which a later recovery would take for entries.
 //!
-//! A store may have far more queues than open files, so a step leaves the files alone if the entries in memory give the
-//! answer.
+//! A store may have far more queues than open files, so a step opens no file if the entries in memory are enough.
 
 use std::ops::Range;
 use std::sync::atomic::Ordering;
@@ -32,7 +31,7 @@ pub(super) const WALK_BATCH_ENTRIES: i64 = 3200;
 
 pub(super) const SEARCH_BATCH_ENTRIES: i64 = 32;
 
-/// A binary search reads this many remaining entries at once: about one page.
+/// When a binary search has at most this many entries left, it reads them all at once. They fill about one page.
 const SEARCH_PAGE_ENTRIES: i64 = 200;
 
 impl ConsumeQueue {
@@ -107,7 +106,7 @@ impl ConsumeQueue {
         predicate: impl Fn(&QueueEntry) -> bool,
     ) -> Result<Option<QueueEntry>, StoreError> {
         let per_file = self.entries_per_file();
-        // The first entry of the file before the one that contains entry `before - 1`.
+        // `lowest` is the first entry of the previous file, counted from the file with entry `before - 1`.
         let lowest =
             (before - 1 - (before - 1).rem_euclid(per_file) - per_file).max(self.stored_min());
         let mut bytes = Vec::new();
@@ -196,8 +195,8 @@ impl ConsumeQueue {
     /// is none. A filler is treated like the next message after it.
     fn first_at_or_after(&self, physical_offset: i64, to: i64) -> Result<i64, StoreError> {
         let (mut low, mut high) = (self.stored_min(), to);
-        // Recovery searches near the end of the log, so first try to confine the search to the entries in memory. The
-        // oldest of them only serves as the neighbour of the next.
+        // Recovery searches near the end of the log, so first try to confine the search to the entries in memory. Leave
+        // out the oldest of them, since each entry is compared with its predecessor.
         let recent = self.in_memory_from() + 1;
         if low < recent
             && let Some((queue_offset, entry)) = self.next_ordered_message(recent..high, to)?
@@ -286,17 +285,18 @@ impl ConsumeQueue {
     }
 
     /// Removes the entries of records that end after `physical_offset`, the new end of the log, and erases any stale
-    /// bytes after the queue's new end. Returns whether the files may have an erasure that is not synced: this one, or
-    /// one of a run that crashed.
+    /// bytes after the queue's new end. Returns whether the files need a sync, because this call or a crashed run may
+    /// have erased bytes.
     pub(super) fn truncate(&self, physical_offset: i64) -> Result<bool, StoreError> {
         let mut writer = self.writer.lock();
         let keeps_all = writer.ends_by(physical_offset);
-        // A queue without files has nothing to correct. Creating them is slow, and can wait for a flush.
+        // A queue without files has nothing to correct. Creating its files is slow, and can wait for a flush.
         if keeps_all && writer.written == 0 && writer.on_disk == OnDisk::default() {
             return Ok(false);
         }
         let max = self.max_offset();
-        // Entries that were dispatched again can wait for the next flush, unless the files have something wrong.
+        // Entries that were dispatched again can wait for the next flush, unless the files hold stale bytes or entries
+        // that must be removed.
         let on_disk = writer.on_disk;
         if !keeps_all
             || on_disk.dirty
@@ -344,9 +344,9 @@ impl ConsumeQueue {
         Ok(entries(&bytes).next())
     }
 
-    /// Appends to `out` the position and size of this queue's records that start in the log range `range`, including
-    /// those that `rewind` has put beyond the queue's end. Recovery uses them to find the next record after a damaged
-    /// one.
+    /// Appends to `out` the position and size of this queue's records that start in the log range `range`, even if
+    /// `rewind` has left their entries beyond the queue's end. Recovery uses them to find the next record after a
+    /// damaged one.
     pub(super) fn record_starts(
         &self,
         range: &Range<PhysicalOffset>,

@@ -21,7 +21,8 @@ use crate::small_file::{ChecksumStatus, read_text, replace_file, split_checksum,
 pub(crate) const DAMAGED: &str = "damaged";
 const UNREPAIRED: &str = "unrepaired";
 
-/// The first line of `damaged` while some of its ranges are also in `unrepaired`. It reveals a lost `unrepaired` file.
+/// The first line of `damaged` while some of its ranges are also in `unrepaired`. With it, the loss of the file
+/// `unrepaired` is noticed.
 const WAITING_MARKER: &str = "waiting\n";
 
 const WRONG_CHECKSUM: &str = "its checksum is wrong. Remove both `damaged` and `unrepaired`, and the broker finds the \

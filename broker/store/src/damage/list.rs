@@ -30,7 +30,7 @@ pub enum DamageState {
     /// Was `Waiting`, but no copy was found. Readers skip the part, and the repair is tried again after a restart.
     Skipped,
     /// Found by recovery at startup, and waiting for a copy. Recovery has built the queues without the part, so a
-    /// repair needs the store to be reopened. The broker must not become master meanwhile: new messages would take the
+    /// repair needs the store to be reopened. Until then the broker must not become master: new messages would take the
     /// queue offsets of the missing ones.
     Unrepaired,
     /// As `Unrepaired`, for the end of the log, which recovery has truncated.
@@ -90,8 +90,8 @@ pub struct DamageList {
     parts: RwLock<Vec<DamagedPart>>,
     /// What the files on disk contain. Locked while they are written.
     stored: Mutex<DamageFiles>,
-    /// Log offsets at which readers have found no intact record. The reader's queue entry may be what is wrong, so a
-    /// report becomes a part only after a check of the log.
+    /// Log offsets at which readers have found no intact record. The fault may lie in the reader's queue entry instead,
+    /// so a report becomes a part only after a check of the log.
     reports: Mutex<BTreeSet<i64>>,
     readers_wait: AtomicBool,
 }
@@ -100,7 +100,7 @@ pub struct DamageList {
 impl UnwindSafe for DamageList {}
 
 impl DamageList {
-    /// Loads the list from two files of ranges. A part's state follows from the files that have it:
+    /// Loads the list from two files of ranges. A part's state follows from which files list it:
     ///
     /// - Only `damaged`: `GivenUp`.
     /// - Both `damaged` and `unrepaired`: `Unrepaired`.
@@ -250,7 +250,7 @@ impl DamageList {
     pub(crate) fn add(&self, mut range: DamagedRange, state: DamageState) {
         self.change(|parts| {
             let index = parts.partition_point(|part| part.range.to <= range.from);
-            // The new part becomes empty if it starts inside the next listed one.
+            // If the new part starts inside a listed one, it becomes empty here.
             if let Some(next) = parts.get(index) {
                 range.to = range.to.min(next.range.from);
             }
@@ -284,11 +284,11 @@ impl DamageList {
         });
     }
 
-    /// Replaces the parts within the range that recovery has scanned by those that it has found, forgets the parts
-    /// before `log_min`, and saves the list.
+    /// Updates the list after recovery, and saves it. Within the scanned range, the newly found parts replace the
+    /// listed ones. Parts before `log_min` are forgotten.
     ///
-    /// A replicated store can still get a copy. It passes `Unrepaired` as `state_of_new_parts`, and as `lost_end` the
-    /// range, if any, that the log is known to have had after its recovered end. A standalone store passes `GivenUp`
+    /// A replicated store can still get a copy. It passes `Unrepaired` as `state_of_new_parts`. If its log is known to
+    /// have been longer than the recovered end, `lost_end` is the missing range. A standalone store passes `GivenUp`
     /// and `None`.
     pub(crate) fn apply_recovery_report(
         &self,
@@ -316,8 +316,8 @@ impl DamageList {
             .chain(lost_end.map(DamagedPart::lost_end))
             .collect();
         all.sort_by_key(|part| part.range.from);
-        // Recovery also reports missing log files outside the scanned range, and these may overlap parts that were kept
-        // above. Trim the overlaps, because the list is binary-searched.
+        // Recovery also reports missing log files outside the scanned range, and their ranges may overlap parts that
+        // were kept above. Trim the overlaps, because the list is binary-searched.
         let mut listed_end = 0;
         let trim_overlap = |part: &DamagedPart| {
             let rest = part.clamped_to(listed_end..i64::MAX)?;

@@ -114,7 +114,7 @@ impl Checkpointer {
                 self.queues.flush(settings.min_dirty_pages)
             };
             if let Err(error) = flushed {
-                // What is not flushed is not in the checkpoint either, so the next recovery rebuilds it from the log.
+                // The checkpoint does not cover unflushed entries, so the next recovery rebuilds them from the log.
                 tracing::error!(%error, "consume queues or index cannot be flushed");
             }
         }

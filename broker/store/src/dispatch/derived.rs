@@ -2,13 +2,12 @@
 //! `Derived` in this order:
 //!
 //! 1. `will_cut`, only if a slave is about to truncate its log, and then `load`, which opens queues and index.
-//! 2. `needed_from` says from where the log must be replayed, and `rewind` makes the queues treat the entries of the
-//!    records to be replayed as absent.
+//! 2. `needed_from` says from where the log must be replayed, and `rewind` moves the queues' ends back to that point.
 //! 3. The scan shows each intact record to `see`, and damaged ones to `see_damaged`. `accept` gives a replayed record
 //!    its queue entry, unless it `is_deleted`. If the log is damaged, `record_starts` tells the scan where records
 //!    begin according to the queues.
-//! 4. In a replicated store, `undo_deletions` revokes the topic deletions whose records the log has lost. If there are
-//!    any, the whole log is replayed.
+//! 4. In a replicated store, `undo_deletions` revokes a topic's deletion if the log has lost its journal record. If it
+//!    revokes any, the whole log is replayed.
 //! 5. `truncate` removes the entries beyond the end of the log, and `next_offsets` says where appends continue.
 //!
 //! The index adds missing records by itself after the store is open.
@@ -28,6 +27,7 @@ use crate::index::Index;
 use crate::offset::{PhysicalOffset, QueueOffset};
 use crate::recovery::{Derived, RecordPlace};
 
+/// The consume queues and the key index, as recovery sees them.
 #[derive(Debug)]
 pub struct DerivedData<'a> {
     queues: &'a ConsumeQueues,
@@ -89,7 +89,7 @@ impl Derived for DerivedData<'_> {
             .unwrap_or(i64::MAX);
         let topics_without_queues = self.queues.load(was_clean_shutdown, trusted_below)?;
         // mini-MQ records deleted topics in the queue list. RocketMQ does not update that list, but leaves an empty
-        // folder for a deleted topic, which is reliable only after a clean shutdown.
+        // folder for a deleted topic, and that sign is reliable only after a clean shutdown.
         match dispatched {
             Some(dispatched) if self.queues.read_catalogue(was_clean_shutdown)? => {
                 self.deletions = self.queues.deletions(checkpoint);
@@ -102,8 +102,8 @@ impl Derived for DerivedData<'_> {
             }
             _ => {}
         }
-        // Read the journal's queue only now that loading has dropped damaged queues. The last entry of a damaged queue
-        // could refer to a record that never existed.
+        // Read the journal's queue only here, after loading has dropped damaged queues. The last entry of a damaged
+        // queue could refer to a record that never existed.
         self.pre_recovery = PreRecoveryState {
             flushed: checkpoint.flushed_offset.unwrap_or(0),
             // A record that is truncated on request must not be reported as lost.
@@ -162,8 +162,8 @@ impl Derived for DerivedData<'_> {
             return Ok(());
         }
         let (deletions, log_min) = (&self.deletions, self.log_min);
-        // `add_to_queue` empties a queue to make way for a recreated topic if all its records end at or below the log
-        // offset returned here:
+        // `add_to_queue` may have to empty a queue for a recreated topic. It does so only if all of the queue's records
+        // end at or below the log offset returned here:
         //
         // - Normally that is the start of the log, so only expired messages are dropped.
         // - If recovery may itself have filled the queue with records from before the topic's deletion, there is no

@@ -3,9 +3,9 @@
 //! see.
 //!
 //! The dispatch thread sleeps until the log has grown, and then dispatches a batch of records. If consumers are
-//! waiting, it passes each message to the listener. A *sender's* thread, which has just appended a few messages, may
-//! dispatch them itself ([`Dispatcher::dispatch_here`]). Then a single message reaches a waiting consumer without
-//! waking another thread.
+//! waiting, it passes each message to the listener. A *sender's thread* is one that has just appended messages. If they
+//! are few, it may dispatch them itself ([`Dispatcher::dispatch_here`]). Then a single message reaches a waiting
+//! consumer without waking another thread.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering, fence};
@@ -81,7 +81,7 @@ pub trait FilterBits: Send + Sync {
 pub struct Dispatcher {
     log: Arc<CommitLog>,
     queues: Arc<ConsumeQueues>,
-    /// Closed while dispatch fails.
+    /// Shut while dispatch fails.
     gate: Arc<Gate>,
     listener: RwLock<Option<Arc<dyn DispatchListener>>>,
     filter_bits: RwLock<Option<Arc<dyn FilterBits>>>,
@@ -223,8 +223,8 @@ impl Dispatcher {
     pub fn dispatch_here(&self) {
         for _ in 0..MAX_INLINE_BATCHES {
             // If `try_lock` fails, this thread leaves its records to the lock's holder, which checks the log again
-            // after unlocking. The risk is that both miss the other's write: this thread still sees the lock held, and
-            // the holder still sees the old end of the log. This fence and the one below rule that out.
+            // after unlocking. Each thread could miss the other's write: this thread still sees the lock held, and the
+            // holder still sees the old end of the log. This fence and the one below rule that out.
             fence(Ordering::SeqCst);
             let Some(mut state) = self.state.try_lock() else {
                 return;
@@ -264,7 +264,7 @@ impl Dispatcher {
             let position = self.position.load(Ordering::Relaxed);
             let limit = self.log.dispatch_limit();
             if limit.get() <= position {
-                // A sender's thread may have dispatched the batch that failed here.
+                // If a batch has failed on this thread, a sender's thread may have dispatched it since.
                 self.set_failure(None);
                 return Progress::Made;
             }

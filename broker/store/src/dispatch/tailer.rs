@@ -1,9 +1,9 @@
 //! Tails the commit log in batches for the dispatcher and the indexer. Records that were just appended need no parsing,
 //! because their metadata is cached (`RecentCursor`).
 //!
-//! Known damaged ranges are in the `DamageList`, to which newly found damage is reported. A damaged record that can
-//! still be identified is passed on as `DispatchRecord::damaged`, so that it keeps its queue offset. Other damaged
-//! ranges are skipped.
+//! The tailer looks up known damage in the `DamageList`, and reports new damage there. A damaged record that can still
+//! be identified is passed on as `DispatchRecord::damaged`, so that it keeps its queue offset. Other damaged ranges are
+//! skipped.
 
 use std::sync::Arc;
 
@@ -56,7 +56,7 @@ impl LogTailer {
         }
     }
 
-    /// The scanner does not check records in memory again if they have already been validated.
+    /// If set, hot records count as validated, and the scanner does not check them again.
     pub(super) fn set_already_checked(&mut self, already_checked: bool) {
         self.scanner.set_already_checked(already_checked);
     }

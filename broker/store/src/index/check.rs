@@ -106,8 +106,8 @@ fn remove_found(
     Ok(())
 }
 
-/// Whether an entry's time, stored as seconds since the file's begin time, and the header's times agree with the
-/// record's store time. Queries select files and entries by these times.
+/// Whether the times in an entry and in the header agree with the record's store time. An entry stores seconds since
+/// the file's begin time. Queries select files and entries by these times.
 fn timestamps_match(header: &Header, number: u32, entry: &Entry, timestamp: i64) -> bool {
     let is_right = match number {
         // The first entry sets the begin time. Its own seconds count from the end of the previous file, which may be

@@ -114,8 +114,8 @@ impl IndexFile {
     }
 
     /// Whether the file was written with the configured numbers of slots and entries. The file does not store them, and
-    /// its length is ambiguous. So this checks that the last entry is at the expected position and, if `with_slots` is
-    /// set, that its slot leads to it.
+    /// different numbers can give the same length. So this checks that the last entry is at the expected position and,
+    /// if `with_slots` is set, that its slot leads to it.
     pub(super) fn fits_geometry(&self, with_slots: bool) -> Result<bool, StoreError> {
         let header = self.header();
         let Some(last) = header.next_entry.checked_sub(1).filter(|last| *last > 0) else {
@@ -371,9 +371,9 @@ impl State {
         let slot = self.slots.get_mut(geometry.slot_of(key_hash), file)?;
         // A slot that points beyond the entries is invalid, and counts as empty.
         let previous = if *slot > header.next_entry { 0 } else { *slot };
-        // An entry stores its time in seconds after `begin_timestamp`. For a file's first entry, that is still the end
-        // time of the previous file, and is replaced only below. So queries see this entry as a little later than it
-        // is. RocketMQ 4.9.8 does the same.
+        // An entry stores its time in seconds after `begin_timestamp`. When a file's first entry is added,
+        // `begin_timestamp` is still the end time of the previous file; it is replaced only below. So queries see this
+        // entry as a little later than it is. RocketMQ 4.9.8 does the same.
         let seconds = header.seconds_since_begin(timestamp);
         let entry = Entry {
             key_hash,

@@ -58,8 +58,8 @@ impl Index {
         }
     }
 
-    /// Loads the files from disk. After an unclean stop, drops those with records newer than `flushed_timestamp`, which
-    /// is the checkpoint's time of the last flush. Their records must be added again.
+    /// Loads the files from disk. After an unclean stop, drops the files with records newer than `flushed_timestamp`,
+    /// the store time up to which the checkpoint says that the index is on disk. Their records must be added again.
     pub fn load(&self, was_clean_shutdown: bool, flushed_timestamp: i64) -> Result<(), StoreError> {
         let entries = self
             .disk
@@ -131,7 +131,7 @@ impl Index {
     /// Drops the file that should have the keys of the record at `physical`, and all later ones.
     pub(crate) fn drop_damaged(&self, physical: i64) -> Result<(), StoreError> {
         // Files are filled in order, so a file that is not full is either the last one or has a damaged header. Drop
-        // from such a file on, whatever offsets it claims.
+        // such a file and all later ones, whatever offsets its header claims.
         self.drop_from(|header| {
             header.end_physical >= physical || header.next_entry < self.geometry.entries
         })?;
@@ -273,8 +273,8 @@ impl Index {
         self.folder.join(format!("{number:017}"))
     }
 
-    /// The newest `max` records of a topic whose key has the same hash as `key` and whose store time is between `begin`
-    /// and `end`, to the second.
+    /// The newest `max` records of a topic that have a key with the same hash as `key`. Their store time must be
+    /// between `begin` and `end`, to the second.
     pub fn query(
         &self,
         topic: &str,

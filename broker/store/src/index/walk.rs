@@ -149,7 +149,7 @@ impl IndexEntries {
 }
 
 const DEFAULT_SIZES: (u32, u32) = (5_000_000, 20_000_000);
-/// Longer files are only compared with the default geometry.
+/// The geometry of a longer file is not inferred. Such a file is only compared with the default geometry.
 const MAX_INFERENCE_FILE_LEN: u64 = 256 << 20;
 
 pub(crate) fn index_len((slots, entries): (u32, u32)) -> u64 {
@@ -172,8 +172,8 @@ pub(crate) fn find_index_sizes(
 /// Finds the numbers of slots and entries with which header, slots and entries of a file are consistent. `None` for a
 /// file without entries.
 ///
-/// Tries each split of the file's length into slots and entries, fewest entries first, because only that direction
-/// reliably rejects wrong guesses:
+/// Tries each split of the file's length into slots and entries, fewest entries first, because only a guess with too
+/// few entries is reliably rejected:
 ///
 /// - With too few entries, the entry area seems to start later than it does. The last entry is then read from the
 ///   unused, zeroed part of the file, and the guess fails.

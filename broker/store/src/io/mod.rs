@@ -1,8 +1,8 @@
 //! The disk as seen by the store: files, folders and mapped regions. There are two implementations: [`RealDisk`], and
 //! [`SimulatedDisk`], whose power can be cut to test the real code for appends and recovery.
 //!
-//! A disk only promises this: written bytes are kept after [`DiskFile::sync_data`] has returned, and the name of a file
-//! after [`Disk::sync_folder`] has returned. Before that, any of the written 512-byte sectors may be lost.
+//! A disk only promises this: written bytes are durable once [`DiskFile::sync_data`] has returned, and a file's name is
+//! durable once [`Disk::sync_folder`] has returned. Before that, any of the written 512-byte sectors may be lost.
 
 #[cfg(target_os = "linux")]
 mod linux;
@@ -159,7 +159,7 @@ pub trait DiskFile: Debug + Send + Sync {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
 
     /// As [`DiskFile::read_at`], but only reads bytes that are available without waiting for the disk. Returns
-    /// `WouldBlock` if there are none, or if this cannot be distinguished from the end of the file.
+    /// `WouldBlock` if there are none, or if it cannot tell whether the file has ended.
     fn read_at_nowait(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
 
     /// As [`DiskFile::read_at`], but bypasses the page cache where the system supports that.

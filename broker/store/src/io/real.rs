@@ -47,7 +47,7 @@ impl Disk for RealDisk {
         let mut list = Vec::new();
         for entry in entries {
             let entry = entry?;
-            // The listing itself tells folders apart, so only files and links cost a further system call.
+            // The listing says which entries are folders, so only files and links cost a further system call.
             let metadata = match entry.file_type()? {
                 kind if kind.is_dir() => None,
                 kind if kind.is_symlink() => Some(fs::metadata(entry.path())?),

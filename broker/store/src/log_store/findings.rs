@@ -1,8 +1,8 @@
 //! Persists the data loss that recovery has found, before the bytes after the end of the commit log are erased.
 //!
 //! A replicated store adds lost ranges to its `DamageList`, for repair from another broker. A standalone store accepts
-//! them as lost. If it has lost the start or the end of its log, it raises an *alarm*: a file in the quarantine folder
-//! `cut/` that the health check reports.
+//! them as lost. If it has lost the start or the end of its log, it raises an *alarm*: it creates a file in the folder
+//! `cut/`, and the health check reports that file.
 //!
 //! Intact records that recovery finds after the new end of the log are called *trailing*. `trailing.records_end` is
 //! where they end, or `None` if there are none.
@@ -29,8 +29,8 @@ pub(super) fn has_replicas(epochs: &Epochs) -> bool {
         .is_some_and(|content| !content.epochs.is_empty())
 }
 
-/// A standalone broker raises the alarm. A replicated one recreates the files with zeros, which are then repaired like
-/// any other damage.
+/// Handles the loss of the log's oldest files. A standalone broker raises the alarm. A replicated one recreates the
+/// files with zeros, and they are then repaired like any other damage.
 pub(super) fn record_lost_start(
     disk: &dyn Disk,
     config: &StoreConfig,
@@ -117,8 +117,8 @@ pub(super) fn record_findings(
             Ok(copy) => {
                 tracing::warn!(end, copy = %copy.display(), "the records behind the end of the log are put aside")
             }
-            // The copy is optional: either the records were not flushed, so that the power cut could have lost them
-            // anyway, or another broker has them.
+            // The copy is optional: either another broker has the records, or they were never flushed, so the power cut
+            // could have lost them anyway.
             Err(error) => {
                 tracing::warn!(%error, "no copy is kept of the records behind the end of the log")
             }
@@ -137,8 +137,8 @@ pub(super) fn record_findings(
     }
 }
 
-/// The range that the log is known to have had after its recovered end. Excludes the torn tail, and what a slave
-/// truncates on purpose.
+/// If the log is known to have been longer than its recovered end, the missing range. A torn tail does not count, nor
+/// does what a slave truncates on purpose.
 fn lost_end(scan: &Scan<'_>, scanned: &ScanResult, damage: &DamageList) -> Option<Range<i64>> {
     // A checkpoint without a flushed offset was written by RocketMQ. RocketMQ moves the end of a log back without
     // erasing the later records, so trailing records prove no loss.
@@ -146,8 +146,8 @@ fn lost_end(scan: &Scan<'_>, scanned: &ScanResult, damage: &DamageList) -> Optio
     let trailing = scanned.trailing;
     let trailing_end = trailing.records_end.filter(|_| !trailing.is_torn_tail);
     let awaiting_repair_end = damage.undecided().last().map(|part| part.log_range().end);
-    // The log reached at least the largest of: the offset below which the crash can have lost nothing, the end of the
-    // records found after the recovered end, and the end of the last range that awaits repair.
+    // The log reached at least the largest of three offsets: `safe_offset`, below which the crash can have lost
+    // nothing; the end of the trailing records; and the end of the last range that awaits repair.
     let former_end = scan
         .tail
         .safe_offset

@@ -2,9 +2,9 @@
 //! crash) and `epochs`; open the log files; recover; remove what follows the end of the log; sync; create `abort`;
 //! start the threads.
 //!
-//! Recovery dispatches the whole log, including records that consumers could not read before, because the slaves lacked
-//! them. Afterwards the queues no longer show how far consumers may have read. That high watermark is therefore taken
-//! before the scan, and a replicated store saves it in `epochs`.
+//! Recovery dispatches the whole log, including records that were hidden from consumers because the slaves lacked them.
+//! Afterwards the queues no longer show how far consumers may have read. That offset, the *high watermark*, is
+//! therefore noted before the scan, and a replicated store saves it in `epochs`.
 
 use std::any::Any;
 use std::path::{Path, PathBuf};
@@ -204,7 +204,7 @@ fn load_damage_list(
     Ok(damaged_ranges)
 }
 
-/// Fails if log files are missing and one of the log's folders is empty, which is how an unmounted volume looks.
+/// Fails if log files are missing and one of the log's folders is empty, as it is when its volume is not mounted.
 /// Recovery would otherwise drop the queues, and restart their offsets at 0.
 fn refuse_missing_log(
     config: &StoreConfig,
@@ -226,7 +226,8 @@ fn refuse_missing_log(
     }
 }
 
-/// Scans the end of the log; if the queues lack older records, all of it. Afterwards `derived` ends where the log does.
+/// Scans the end of the log, or the whole log if the queues lack older records. Afterwards `derived` ends where the log
+/// does.
 fn scan_log(
     scan: &Scan<'_>,
     epochs: &Epochs,
@@ -369,7 +370,8 @@ fn update_epochs(
         content.cut = None;
         content.note_shown(high_watermark, log.max_offset());
         if config.role == StoreRole::Master {
-            // A new epoch: the log may have lost messages that slaves still have, and new ones will take their offsets.
+            // Begin a new epoch, because the log may have lost messages that slaves still have, and new ones will take
+            // their offsets.
             content.begin_next(Beginning::Start, (log.min_offset(), log.max_offset()));
         }
     })?;
@@ -392,8 +394,9 @@ fn open_checkpoint(
     // Queue entries from `dispatched_from` on were rewritten, and are not on disk before the next flush.
     checkpoint.reset_after_recovery(end, recovered.scanned.dispatched_from);
     checkpoint.raise_confirmed(recovered.confirmed.min(end));
-    // Write the file at once in two cases. First, if it has an offset beyond the log's end: after a crash, new records
-    // below that offset would wrongly count as flushed, as confirmed, or as records of a deleted queue.
+    // Write the file at once in two cases. First, if one of its offsets is beyond the log's end. Otherwise, after a
+    // crash, new records below that offset would wrongly count as flushed, as confirmed, or as records of a deleted
+    // queue.
     let is_too_high = [
         old_checkpoint.flushed_offset,
         old_checkpoint.dispatched_offset,
@@ -402,8 +405,8 @@ fn open_checkpoint(
     ]
     .into_iter()
     .any(|offset| offset > Some(end));
-    // Second, if it has no `flushed_offset`: the next recovery could not recognise a torn tail, and would take the
-    // store for RocketMQ's and ignore the files `damaged` and `epochs`.
+    // Second, if it has no `flushed_offset`. Otherwise the next recovery could not recognise a torn tail, and would
+    // take the store for RocketMQ's and ignore the files `damaged` and `epochs`.
     let lacks_offset = old_checkpoint.flushed_offset.is_none();
     if is_too_high || lacks_offset {
         checkpoint.write()?;

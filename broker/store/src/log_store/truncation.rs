@@ -102,8 +102,8 @@ impl LogStore {
         .map(drop)
     }
 
-    /// Makes the next start empty the store, without quarantining anything. For a slave so far behind that the master
-    /// has already deleted every message that the slave has. This store takes no more messages.
+    /// Makes the next start empty the store, without quarantining anything. This is for a slave that is so far behind
+    /// that the master has already deleted all of the slave's messages. This store takes no more messages.
     ///
     /// # Errors
     /// When the file `epochs` cannot be written.

@@ -123,7 +123,7 @@ impl<'a> TieredQueue<'a> {
         self.archived()?.contains(&offset).then_some(&**archive)
     }
 
-    /// The queue's first offset, given that of its local part.
+    /// The queue's first offset in either tier. `local_start` is its first local offset.
     pub(super) fn min_offset(self, local_start: i64) -> i64 {
         if local_start == 0 {
             return 0;
@@ -177,13 +177,15 @@ impl<'a> TieredQueue<'a> {
         };
         let local = self.local();
         let first_local_ms = self.local_time(local.start)?;
-        // The archive is not needed if the time is after the first local message, or if it has no older messages.
+        // The archive is not needed if the time is after the first local message, or if the archive has no older
+        // messages than the log.
         if first_local_ms
             .is_some_and(|first_local_ms| first_local_ms < time_ms || local.start <= archived.start)
         {
             return Ok(None);
         }
-        // The first local message is at or after the time, so it bounds the result. Without one, the queue's end does.
+        // The first local message is at or after the time, so it bounds the result. If there is no local message, the
+        // queue's end is the bound.
         let upper_bound = if first_local_ms.is_some() {
             local.start
         } else {
@@ -208,7 +210,8 @@ impl<'a> TieredQueue<'a> {
     }
 
     pub(super) fn nearest_offset(self, time_ms: i64) -> Result<i64, StoreError> {
-        // Search the log first: what retention deletes during that search is then found in the archive.
+        // Search the log first. If retention deletes messages during that search, the later search of the archive finds
+        // them.
         let local_nearest = self.nearest_local(time_ms)?;
         // Find `candidate`, such that the nearest message is either that one or its predecessor. Even if `candidate` is
         // local, the predecessor may be in the archive.
@@ -272,8 +275,8 @@ impl<'a> TieredQueue<'a> {
         let Some(archive) = self.reader.archive.get().filter(|_| should_scan_archive) else {
             return Ok(result);
         };
-        // A read has separate limits for records in memory and on disk. Use the former, since the archive has already
-        // loaded these records.
+        // A read has separate limits for records in memory and on disk. Use those for memory, since the archive has
+        // already loaded these records.
         let limits = self.reader.limits();
         let max_count = request.max_count.min(limits.memory_max_count);
         let max_bytes = request.max_bytes.min(limits.memory_max_bytes);

@@ -3,8 +3,8 @@
 //! The records of all queues are interleaved in the log. Consumers that read old messages of different queues therefore
 //! need the same blocks at about the same time, and the cache lets them share one read.
 //!
-//! `sendfile` is no alternative: a queue's records are seldom adjacent, so it needs one system call per record, which
-//! takes 2.7 times as much CPU time as reading blocks.
+//! `sendfile` is no alternative: a queue's records are seldom adjacent, so it would need one system call per record.
+//! That takes 2.7 times as much CPU time as reading blocks.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,6 +25,7 @@ pub(super) const BLOCK_LEN: i64 = (BUFFER_LEN - OVERLAP) as i64;
 /// the log than that. Halving the cache doubles their reads.
 const CACHED_BLOCKS: usize = 256;
 
+/// A contiguous piece of the log that has been read into memory. It starts at log offset `at`.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Span {
     pub(super) at: i64,

@@ -1,6 +1,7 @@
 //! Serves a pull: gets messages of a consume queue from an offset on (`DefaultMessageStore` of RocketMQ 4.9.8).
 //!
-//! Only an entry that does not lead to its record takes the slow path, `process_suspect_entry`.
+//! Normally each queue entry leads straight to its record. If an entry does not, `process_suspect_entry` finds out why,
+//! which is slower.
 
 use std::cell::RefCell;
 
@@ -16,8 +17,9 @@ use crate::offset::QueueOffset;
 
 /// Maximum number of queue entries that one pull reads, unless it requests more messages than that.
 pub(super) const MAX_SCANNED: usize = 800;
-/// A pull that already has `TYPICAL_PULL_COUNT` messages stops after this many spans. Consumers of queues that are
-/// interleaved in the log then advance at a similar pace, and find each other's blocks in the cache.
+/// A pull that already has `TYPICAL_PULL_COUNT` messages stops once it has read from more than this many separate
+/// pieces of the log (`Span`). The queues' records are interleaved in the log. With this limit their consumers advance
+/// through it at a similar pace, so each finds in the cache the blocks that the others have read.
 const MAX_SPANS: usize = 16;
 /// The number of messages that RocketMQ's clients request by default.
 const TYPICAL_PULL_COUNT: usize = 32;
@@ -74,7 +76,8 @@ pub struct GetResult {
     pub suggest_pulling_from_slave: bool,
 }
 
-/// Decides which messages are returned. The store only knows a hash of the tags, so clients compare the text.
+/// Decides which messages are returned. The store knows only a hash of each tag, so clients must compare the tag
+/// itself.
 pub trait MessageFilter {
     /// Checks a queue entry by the hash of its tags, and by its extension unit if it has one. `tags_code` is `None` if
     /// the unit cannot be read; the message must pass then.
@@ -107,8 +110,7 @@ thread_local! {
 }
 
 impl Reader {
-    /// Gets messages and adds their records to `out`. Returns only messages whose entries are in the same queue file as
-    /// that of the first one.
+    /// Gets messages and adds their records to `out`. Stops at the end of the queue file that holds the first entry.
     ///
     /// # Errors
     /// [`ReadError::WouldBlock`] if something must be read from disk and `blocking` does not allow it. Then `out` is
@@ -172,7 +174,7 @@ impl Reader {
         }
         let Some(queue) = queue else {
             // The local queue was missing or empty when this call began, and has received its first message since.
-            // Answer as if that had not arrived yet.
+            // Answer as if that message had not arrived yet.
             return Ok(self.empty_result(request, range, GetStatus::OffsetOverflowOne, offset));
         };
         let entries_to_read = match filter.matches_all() {
@@ -235,7 +237,7 @@ impl Reader {
     }
 
     /// The result if no entry was read. `next` is the corrected offset for the consumer. By default a slave leaves the
-    /// offset unchanged, because it may only lag behind its master.
+    /// offset unchanged, because the offset may be valid on the master, which the slave lags behind.
     fn empty_result(
         &self,
         request: &GetRequest<'_>,
@@ -261,11 +263,12 @@ impl Reader {
     }
 }
 
-/// The state of one call that found entries.
+/// The state of one pull while it goes through the queue's entries.
 struct Scan<'a> {
     reader: &'a Reader,
     tiers: TieredQueue<'a>,
     first_offset: i64,
+    /// Whether the scan has stopped at a message that only the archive still has.
     needs_archive: bool,
     limits: Limits,
     queue: &'a ConsumeQueue,
@@ -342,9 +345,9 @@ impl Scan<'_> {
             return Ok(Outcome::Stop);
         }
         if !self.passes_filter(entry, filter)? {
-            // The filter has rejected the entry. If the next entry is zeroed, a disk block may be lost. Blocks are not
-            // aligned with entries, so this entry's tags code may be partly zeroed too: have the entry verified instead
-            // of skipping its message.
+            // The filter has rejected the entry, but its tags code may be damaged. If the next entry is all zeros, the
+            // disk may have lost a block, and that block may begin inside this entry. In that case return `NoRecord`,
+            // so that the entry is checked against the log before its message is skipped.
             return Ok(match entries(rest).next() {
                 Some(next) if !next.is_written() => Outcome::NoRecord,
                 _ => Outcome::Done,
@@ -372,9 +375,9 @@ impl Scan<'_> {
 
     /// Handles an entry that has not led to its record. The possible causes are tried in this order:
     ///
-    /// 1. The entry itself is damaged. `checked_entry` corrects it, which waits for the disk, and it is processed
-    ///    again. This is skipped if the record is known to be absent: the entry is filler, has expired, or points into
-    ///    a known damaged range.
+    /// 1. The entry itself is damaged. `checked_entry` corrects it, waiting for the disk, and the entry is processed
+    ///    again. This step is skipped if the record is known to be absent: the entry is filler, has expired, or points
+    ///    into a known damaged range.
     /// 2. The message is now only in the archive. The scan stops, and a pull that starts at this offset reads it from
     ///    there.
     /// 3. There is no message, so the entry is skipped.
@@ -401,16 +404,16 @@ impl Scan<'_> {
             return Ok(Outcome::Stop);
         }
         if !entry.is_filler() {
-            // The record is gone. While a replica may still supply it, the report returns an error, which keeps the
-            // consumer from skipping the message.
+            // The log has no intact record for this entry. If another replica may still supply a copy,
+            // `report_missing_record` fails, and so the consumer does not skip the message.
             self.reader.report_missing_record(entry.physical_offset)?;
             self.found_deleted_record |= entry.physical_offset < self.reader.log.min_offset().get();
         }
         Ok(Outcome::Done)
     }
 
-    /// Whether the archive has the message of an entry whose record the log lacks. Such entries exist because retention
-    /// deletes a log file before it raises the minimum offsets of the queues.
+    /// Whether the archive has the message of this entry, whose record the log lacks. Such entries exist because
+    /// retention deletes a log file before it raises the minimum offsets of the queues.
     fn update_needs_archive(&mut self, index: usize) -> bool {
         self.needs_archive = self
             .tiers

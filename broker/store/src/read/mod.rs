@@ -1,7 +1,8 @@
 //! Reads messages by queue offset, by offset in the log, by key, and by time (`DefaultMessageStore` of RocketMQ 4.9.8).
 //!
-//! Nothing here waits for the disk unless the caller allows it. [`ReadError::WouldBlock`] asks the caller to repeat the
-//! call where waiting is allowed. Not here: long polls, permissions and statistics, which belong to the broker.
+//! A method with a `Blocking` argument waits for the disk only with `Blocking::Allowed`. Otherwise
+//! [`ReadError::WouldBlock`] asks the caller to repeat the call where waiting is allowed. Not here: long polls,
+//! permissions and statistics, which belong to the broker.
 
 pub(crate) mod archived;
 mod blocks;
@@ -137,7 +138,7 @@ impl Reader {
     }
 
     /// Whether a consumer at `offset` is far behind: more than `FAR_BEHIND_MESSAGES` follow, and the message is too old
-    /// to be assumed cached. Returns false if finding out would need a disk read.
+    /// to be assumed cached. Returns false if the queue entry is not in memory.
     #[must_use]
     #[doc(hidden)]
     pub fn is_far_behind(&self, topic: &str, queue_id: i32, offset: QueueOffset) -> bool {
@@ -204,7 +205,8 @@ impl Reader {
     /// The record that starts at `at`; `None` if there is none or it is damaged.
     ///
     /// # Errors
-    /// [`ReadError::WouldBlock`] if it must be read from disk and `blocking` does not allow it. When the disk fails.
+    /// [`ReadError::WouldBlock`] if it must be read from disk and `blocking` does not allow it. Another error if the
+    /// disk fails.
     pub fn record(
         &self,
         at: PhysicalOffset,

@@ -13,8 +13,8 @@ const MAX_FREE_BUFFERS: usize = 64;
 
 enum Buffer {
     /// An anonymous mapping. Unlike allocator memory, it returns to the system as soon as it is freed. It is also
-    /// page-aligned: some AMD processors copy four times slower from a page boundary to an address up to 16 bytes past
-    /// a page boundary, which is where allocators put large buffers.
+    /// page-aligned. Allocators put large buffers up to 16 bytes past a page boundary, and some AMD processors copy
+    /// four times slower from a page boundary to such an address.
     Pages(MmapMut),
     /// Used for a buffer longer than [`BUFFER_LEN`], or if the mapping fails.
     Heap(Vec<u8>),

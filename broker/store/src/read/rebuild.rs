@@ -37,7 +37,8 @@ const ENTRIES_PER_READ: usize = 256;
 /// After each step, the scan of the log ends if it has passed the requested queue offsets.
 const SCAN_STEP_BYTES: i64 = 16 << 20;
 
-/// This runs for every served message, so it parses only these fields.
+/// Whether `record` is the message at this offset of the queue. This runs for every served message, so it parses only
+/// topic, queue id and queue offset.
 #[inline]
 pub(super) fn is_record_of(queue: &ConsumeQueue, offset: i64, record: &[u8]) -> bool {
     let stated_offset = record.get(QUEUE_OFFSET_AT..).and_then(<[u8]>::first_chunk);
@@ -166,7 +167,7 @@ impl Reader {
     }
 
     /// The record at an offset of a queue. `found` is what the caller has read at the entry's log offset; if that is
-    /// not the right record, the entry is corrected first. `None` if the record is lost.
+    /// not the right record, the entry is corrected and the record is read again. `None` if the record is lost.
     ///
     /// # Errors
     /// As [`Reader::checked_entry`], and while a damaged record waits for its repair.
@@ -214,7 +215,7 @@ impl Reader {
             || (entry.is_written() && queue.has_expired(offset, entry, self.log.min_offset().get()))
     }
 
-    /// Whether an entry agrees with its record. If the record is damaged, its header must at least state the entry's
+    /// Whether an entry agrees with its record. For a damaged record, it is enough that its header states the entry's
     /// size.
     fn is_entry_valid(
         &self,
@@ -258,7 +259,7 @@ impl Reader {
         }))
     }
 
-    /// Makes the entry at an offset agree with the log, and also its damaged neighbours in the same file. Returns the
+    /// Corrects the entry at an offset from the log, together with its damaged neighbours in the same file. Returns the
     /// entry.
     pub(crate) fn rebuild(
         &self,
@@ -301,16 +302,17 @@ impl Reader {
                 self.is_known_absent(queue, entry_offset, entry)
                     || self.anchor(queue, entry_offset, entry).is_some()
             };
-            // Use the entry from the scan, else keep an acceptable stored one, else write filler. But write no filler
-            // while a repair is pending: it would hide a record that the repair brings back.
+            // Prefer the entry that the scan has found. Failing that, keep the stored entry if it is acceptable, or
+            // else write a filler. But write no filler while a repair is pending: it would hide a record that the
+            // repair brings back.
             let resolved = found
                 .or_else(|| is_stored_acceptable().then_some(*entry))
                 .or(pending_repair.is_none().then_some(QueueEntry::FILLER));
             *entry = resolved.unwrap_or(*entry);
             if entry_offset == offset {
                 result = match (resolved, pending_repair) {
-                    // The requested entry's record may lie in a damaged range that awaits repair. The report fails if
-                    // the reader has to wait for that.
+                    // The requested entry's record may lie in a damaged range that awaits repair. `report` returns an
+                    // error if the reader has to wait for the repair.
                     (None, Some(at)) => self.damage.report(at).map(|()| QueueEntry::FILLER),
                     _ => Ok(*entry),
                 };

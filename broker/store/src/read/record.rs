@@ -1,7 +1,7 @@
 //! Reads a record of the commit log. Checks that a record with the expected offset starts there, because entries of
 //! consume queues and of the key index may be wrong.
 //!
-//! `record_of_entry` serves readers of a queue, who know the record's length and the records that follow, so it can
+//! `record_of_entry` serves readers of a queue. They know the record's length and the records that follow, so it can
 //! read ahead. `record_at` needs only a log offset, and takes the length from the record.
 
 use bytes::Bytes;
@@ -30,7 +30,7 @@ const MIN_DIRECT_READ_LEN: usize = 16 * 1024;
 /// The offset of a record in the log, and its length.
 pub(super) type RecordExtent = (i64, usize);
 
-/// The length of a record and of those that follow it without a gap, as far as they fit into a buffer.
+/// The total length of a record and of the records that directly follow it, as far as they fit into a buffer.
 fn run_len((at, mut run): RecordExtent, following: impl Iterator<Item = RecordExtent>) -> usize {
     for (next, len) in following {
         if next != at + run as i64 || run.saturating_add(len) > BUFFER_LEN {
@@ -60,7 +60,7 @@ pub(super) fn claimed_len(head: &[u8], at: i64) -> Option<usize> {
         .then_some(len)
 }
 
-/// Recovery only checks the end of the log, but disks can lose data anywhere.
+/// Readers verify records, because recovery checks only the end of the log, and disks can lose data anywhere.
 fn is_intact(bytes: &[u8], at: i64) -> bool {
     match damage_reason(bytes, at) {
         None => true,
@@ -152,7 +152,7 @@ impl Reader {
         let hot = self.log.is_hot(PhysicalOffset(at));
         let needs_checksum = match self.damage.state_at(PhysicalOffset(at)) {
             // Verify the checksum where it is cheap compared with the other work: if the record comes from a file, or
-            // if the store is replicated, which is what `readers_wait_for_repair` shows.
+            // if the store is replicated (`readers_wait_for_repair` is set only then).
             None => !hot || self.damage.readers_wait_for_repair(),
             // Try a record that awaits repair: a read error may have been transient, or the page cache may still have
             // intact bytes.
@@ -186,7 +186,7 @@ impl Reader {
         Ok(damage_reason(&bytes, at).is_none().then_some(bytes))
     }
 
-    /// Called after [`Reader::record_of_entry`] has found no record there. `Ok` means that the caller may skip the
+    /// Called after [`Reader::record_of_entry`] has found no record at `at`. `Ok` means that the caller may skip the
     /// record. An error means that it must wait, because another replica may still supply a copy.
     pub(super) fn report_missing_record(&self, at: i64) -> Result<(), StoreError> {
         let offset = PhysicalOffset(at);
@@ -209,7 +209,7 @@ impl Reader {
         let Some(len) = claimed_len(&span.bytes, at) else {
             return Ok(None);
         };
-        // The length may come from a damaged head, so it must be limited.
+        // The length may come from a damaged header, so it must be limited.
         if len as i64 > self.log.next_file_start(PhysicalOffset(at)).get() - at {
             return Ok(None);
         }
@@ -220,7 +220,7 @@ impl Reader {
         Ok(is_intact(&bytes, at).then_some(bytes))
     }
 
-    /// Store time of the record at `at`; `None` if there is none. Only reads its head.
+    /// Store time of the record at `at`; `None` if there is none. Reads only its header.
     pub(crate) fn time_at(&self, at: i64) -> Result<Option<i64>, StoreError> {
         if at < 0 || at < self.log.min_offset().get() || self.damage.contains(PhysicalOffset(at)) {
             return Ok(None);

@@ -47,7 +47,8 @@ impl Reader {
     }
 }
 
-/// How many bytes to read from `start` to cover the leading records that are close together and fit into one buffer.
+/// How many bytes to read from `start` on. The read covers the first records of `extents`, as long as they are close
+/// together and fit into one buffer.
 fn batch_read_len(start: i64, extents: &[(PhysicalOffset, usize)]) -> usize {
     let mut total = 0;
     for &(log_offset, len) in extents {

@@ -7,8 +7,8 @@
 //! # Where the scan starts
 //!
 //! The checkpoint file states an offset up to which log and queues are on disk. The scan starts 64 MiB before that
-//! offset. It goes back further than the last three log files only if the offset itself is further back. Without a
-//! checkpoint written by mini-MQ, or with known damage, it reads at least those three files.
+//! offset. It starts before the last three log files only if that offset lies before them. If mini-MQ has not written
+//! the checkpoint, or if damage is known, it reads at least those three files.
 //!
 //! # The durable offset
 //!
@@ -27,10 +27,10 @@
 //! * Other damage, followed by an intact record: a *hole*. It is reported and never served. The scan continues at the
 //!   end that the damaged record's header states. Below the durable offset, it may also search for the next intact
 //!   record.
-//! * Other damage with nothing after it: the log ends here. If the log is known to have been longer, it has a *lost
-//!   end*.
-//! * A *stale* record, left behind when a RocketMQ broker truncated the log without erasing it. It looks intact, and is
-//!   recognised by being older than the preceding record *and* having a queue offset that is already used.
+//! * Other damage with nothing after it: the log ends here. If the log is known to have been longer, the missing part
+//!   is a *lost end*.
+//! * A *stale* record, left behind when a RocketMQ broker truncated the log without erasing it. It looks intact, but it
+//!   is older than the preceding record *and* its queue offset is already used.
 //!
 //! A range in which no record was found is listed in the file `damaged`. Later scans skip it even if it has become
 //! readable, because its records' queue offsets may have been given to other messages since.
@@ -111,7 +111,7 @@ pub trait Derived {
     /// The largest end (offset + size) of a record with a queue entry on disk; 0 without entries. Fillers do not count.
     fn largest_end(&self) -> PhysicalOffset;
 
-    /// The first record that queues or index lack. Records from there on must be passed to [`Derived::accept`] again.
+    /// The first record that the queues lack. Records from there on must be passed to [`Derived::accept`] again.
     /// Without any queues this is the start of the log.
     fn needed_from(&mut self, log_min: PhysicalOffset) -> PhysicalOffset;
 
@@ -149,7 +149,7 @@ pub trait Derived {
         false
     }
 
-    /// Adds a record to the queues and the index. Called in log order. Adding a record twice has no effect.
+    /// Adds a record to its queue. Called in log order. Adding a record twice has no effect.
     ///
     /// # Errors
     /// When it cannot be written.

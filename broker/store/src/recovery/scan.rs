@@ -41,8 +41,8 @@ use crate::offset::PhysicalOffset;
 const TAIL_FILES_TO_SCAN: usize = 3;
 /// This many bytes before the checkpointed offset are scanned anyway. Readers and the scrub check older data.
 const RECHECKED_BYTES: i64 = 64 << 20;
-/// To start in the middle of a file, the scan needs a record boundary. It looks for a consume queue entry that points
-/// into a window of this many bytes.
+/// To start in the middle of a file, the scan needs a record boundary. It asks the consume queues for a record that
+/// starts within a range of this many bytes.
 const RECORD_SEARCH_BYTES: i64 = 8 << 20;
 /// RocketMQ subtracts this margin from the checkpoint's times, ms.
 const CHECKPOINT_MARGIN_MS: i64 = 3_000;
@@ -59,6 +59,7 @@ pub(crate) struct ScanResult {
     pub(crate) trailing: TrailingData,
 }
 
+/// The data that the scan has found after the end of the log.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct TrailingData {
     /// Whether the data begins with damage that the crash explains.
@@ -131,8 +132,9 @@ impl Scan<'_> {
             .map_or_else(|| full_scan_error(self), Ok)
     }
 
-    /// Whether any consume queue ends before the offset that the scan has `seen` for it in the log. This happens if an
-    /// entry was dropped because it pointed beyond the log's end, although its record existed.
+    /// Whether any queue lacks entries for its last messages in the log. `seen` has the next offsets according to the
+    /// scan. Entries are lacking if an entry was dropped because it pointed beyond the log's end, although its record
+    /// existed.
     pub(crate) fn lacks_records(&self, seen: &QueueOffsets, derived: &dyn Derived) -> bool {
         let mut consume_queue_ends = QueueOffsets::default();
         derived.next_offsets(&mut |topic, queue_id, next| {
@@ -243,8 +245,8 @@ impl Scan<'_> {
         }))
     }
 
-    /// Tries to shorten the scan. Returns the offset of a record after `first_file_start`, before which the checkpoint
-    /// shows log and queues to be complete and on disk.
+    /// Tries to shorten the scan. Returns the offset of a record after `first_file_start`. According to the checkpoint,
+    /// log and queues are complete and on disk up to that record.
     fn start_near_checkpoint(
         &self,
         needed_from: i64,
@@ -267,8 +269,8 @@ impl Scan<'_> {
         self.store_timestamp_at(at).map(|_| at)
     }
 
-    /// The earliest of: the last `TAIL_FILES_TO_SCAN` used files, the file with `needed_from` or with `max_end`, and,
-    /// after a crash, the file that the checkpoint points to.
+    /// The start of the first file to scan. That is the earliest of these: the last `TAIL_FILES_TO_SCAN` used files,
+    /// the file with `needed_from` or with `max_end`, and, after a crash, the file that the checkpoint points to.
     fn first_file_to_scan(&self, needed_from: i64) -> i64 {
         // Files that were created in advance and are still empty do not count.
         let used = |file: &Arc<LogFile>| self.store_timestamp_at(file.base).is_some();
@@ -336,7 +338,8 @@ impl Scan<'_> {
         self.files.windows(2).filter_map(gap).collect()
     }
 
-    /// RocketMQ's rule: the last file whose first record was stored before log and queues were last on disk.
+    /// RocketMQ's rule for where to start: the last file whose first record is older than the last flush of log and
+    /// queues.
     fn start_by_time(&self) -> i64 {
         let times = self
             .checkpoint
@@ -402,6 +405,7 @@ fn full_scan_error(scan: &Scan<'_>) -> Result<ScanResult, StoreError> {
     })
 }
 
+/// The state of one reading of the log. A `Scan` may need a second one.
 struct Pass<'a, 'd> {
     scan: &'a Scan<'a>,
     derived: &'d mut dyn Derived,
@@ -426,6 +430,7 @@ struct Pass<'a, 'd> {
 
 enum ReadOutcome {
     Continue,
+    /// A record before `dispatch_from` has no queue entry.
     MissingInQueues,
     NoRecord(String),
     /// A damaged record whose length is known.

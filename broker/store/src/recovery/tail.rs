@@ -3,8 +3,9 @@
 //! An intact record after the damage does not prove a hole, because unflushed pages reach the disk in any order. So the
 //! rule depends on what the last stop can have lost.
 //!
-//! Intact records inside a torn tail are removed with it. Keeping them would do harm: one may mark a delayed message or
-//! a transaction as delivered, although the record that delivers it was lost. A slave would not notice the gap either.
+//! Intact records inside a torn tail are removed with it. Keeping them would do harm: such a record may mark a delayed
+//! message or a transaction as delivered, although the delivered copy was lost. A slave would not notice the gap
+//! either.
 
 use super::last_run::{LastRun, StopKind};
 use crate::checkpoint::CheckpointContent;
@@ -32,7 +33,7 @@ pub(crate) struct TailRule {
 }
 
 impl TailRule {
-    /// Without a valid checkpoint, all damage before an intact record is a hole.
+    /// The rule without a valid checkpoint: any damage that an intact record follows is a hole.
     pub(crate) const UNKNOWN: Self = Self {
         safe_offset: 0,
         torn: TornWrites::LastWrite,

@@ -2,14 +2,14 @@
 //! lose data at any time. For each part in the `DamageList`, the broker fetches intact bytes from another member of its
 //! set and calls `repair`, or else `give_up`.
 //!
-//! What these do depends on when the part was found:
+//! What these two functions do depends on when the part was found:
 //!
 //! - While the store was open (`Waiting`). The consume queues have its entries, so it is repaired in place. If given
 //!   up, it becomes `Skipped`, and is tried again after a restart.
 //! - By recovery (`Unrepaired`). The queues were built without it, so a repair takes effect only when the store is
 //!   reopened. If given up, it becomes `GivenUp`, which is final.
-//! - By recovery at the end of the log, which was truncated (`LostEnd`). If given up, it leaves only a file that the
-//!   health check reports.
+//! - By recovery at the end of the log, which was truncated (`LostEnd`). If given up, it is removed from the list, and
+//!   a file is created for the health check to report.
 
 use std::ops::Range;
 use std::path::Path;
@@ -162,7 +162,8 @@ pub fn deleted_log_file(store: &Store) -> Option<String> {
         .file_list()
         .into_iter()
         .rfind(|(path, ..)| is_missing(path))?;
-    // Retention deletes the oldest file just before it removes the file from the list, which needs no warning.
+    // Retention deletes the oldest file just before it removes it from the list. A file that is missing for that reason
+    // needs no warning.
     let has_expired = start.get() < store.log_store().checkpoint().log_start();
     (!has_expired).then(|| {
         format!(

@@ -4,9 +4,9 @@ use crate::config::StoreRole;
 use crate::error::StoreError;
 use crate::store::Store;
 
-/// The end of the log as recovery found it, when acknowledged records may be missing after it. Recovery cannot be sure,
-/// because damage of the last records can look like an incomplete write, or leave no trace at all. Another member may
-/// still have those records.
+/// An end of the log that recovery has found, but after which acknowledged records may be missing. Recovery cannot be
+/// sure, because damage of the last records can look like an incomplete write, or leave no trace at all. Another member
+/// may still have those records.
 #[derive(Clone, Copy, Debug)]
 pub struct DoubtfulEnd {
     /// The log offset of the recovered end.
@@ -44,8 +44,9 @@ impl DoubtfulEnd {
 /// A master starts a new epoch at startup. This removes that epoch if nothing was appended in it. The caller must then
 /// close the store.
 ///
-/// Otherwise, records that a repair restores at the end of the log would belong to the new epoch, while a slave has the
-/// same records in the old epoch. The slave would conclude that the logs diverge, and truncate its copies.
+/// If the epoch stayed, records that a repair restores at the end of the log would belong to the new epoch, while a
+/// slave has the same records in the old epoch. The slave would conclude that the logs diverge, and truncate its
+/// copies.
 ///
 /// # Errors
 /// When the file `epochs` cannot be written.

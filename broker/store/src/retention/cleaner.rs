@@ -139,8 +139,8 @@ impl Cleaner {
         }
     }
 
-    /// Applies changed settings at once: checks the disks with the new thresholds, and starts the next round after the
-    /// new interval at the latest.
+    /// Applies changed settings at once: checks the disks with the new thresholds, and starts the next round within the
+    /// new interval.
     pub(crate) fn reconfigure(&self, config: &StoreConfig) {
         *self.settings.write() = Settings::of(config);
         self.settings_changed.store(true, Ordering::Release);
@@ -171,13 +171,13 @@ impl Cleaner {
         }
     }
 
-    /// Whether a file would have been deleted but for [`Cleaner::keep_from`].
+    /// Whether only [`Cleaner::keep_from`] has prevented the deletion of a file.
     #[must_use]
     pub fn is_held_back(&self) -> bool {
         self.is_held_back.load(Ordering::Acquire)
     }
 
-    /// The offset below which the log would have been deleted but for [`Cleaner::keep_from`].
+    /// Without [`Cleaner::keep_from`], the log would have been deleted below this offset.
     #[must_use]
     pub fn wants_to_delete(&self) -> PhysicalOffset {
         PhysicalOffset(self.deletable_below.load(Ordering::Acquire))
@@ -313,8 +313,8 @@ impl Cleaner {
             .ok()
     }
 
-    /// How many log files have to be deleted, whatever their age. This is computed in advance, because the space of a
-    /// deleted file is free only when its last reader has finished.
+    /// How many log files have to be deleted, whatever their age. This is computed in advance, not measured after each
+    /// deletion, because the space of a deleted file is free only when its last reader has finished.
     fn files_above_limit(&self) -> usize {
         let settings = self.settings();
         if !settings.may_delete_early {
@@ -415,7 +415,7 @@ impl Cleaner {
     /// False if the file's age is unknown.
     fn is_expired(&self, file: PhysicalOffset) -> bool {
         // A negative age means that the file was written under a wrong clock. A file is at least as old as the files
-        // after it, so use the first age from here on that is not negative.
+        // after it, so take the age of the first file from here on whose age is not negative.
         std::iter::successors(Some(file), |file| Some(self.log.next_file_start(*file)))
             .take_while(|file| *file < self.log.max_offset())
             .map_while(|file| self.age_ms(file))

@@ -26,7 +26,7 @@ pub(super) struct IndexCheck {
     current: Option<IndexEntries>,
     /// The first entry that is not matched with a record yet.
     next: Option<NumberedEntry>,
-    /// Whether the log has reached the first indexed record. Earlier records are not expected in the index.
+    /// Whether the scan of the log has reached the first indexed record. Earlier records are not expected in the index.
     has_started: bool,
     counts: IndexCounts,
 }
@@ -131,7 +131,8 @@ impl IndexCheck {
                 None => self.skip_dangling_entry(findings)?,
             }
         }
-        // The remaining keys have no entry. After the end of the index, that only means that indexing lags behind.
+        // The remaining keys have no entry. If the index has no more entries at all, that only means that indexing lags
+        // behind.
         if self.next.is_none() {
             self.counts.behind += expected.len() as u64;
         } else if self.has_started {

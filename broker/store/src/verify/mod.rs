@@ -92,8 +92,8 @@ impl StoreReader {
     /// Finds the files of a store.
     ///
     /// # Errors
-    /// [`StoreError::Locked`] if a broker has the store open. If there is no store, or if its files contradict each
-    /// other.
+    /// [`StoreError::Locked`] if a broker has the store open. Other errors if there is no store, or if its files
+    /// contradict each other.
     pub fn open(root: &Path, options: &ReaderOptions) -> Result<Self, StoreError> {
         if !root.is_dir() {
             let missing = std::io::ErrorKind::NotFound.into();
@@ -259,7 +259,7 @@ impl StoreReader {
         );
         let list = std::fs::read(self.root.join("queues"));
         // If the checkpoint has both offsets, mini-MQ ran last, and has listed its deletions in the file `queues`.
-        // Otherwise RocketMQ did, which leaves an empty consume queue folder for a deleted topic.
+        // Otherwise RocketMQ ran last. It leaves an empty consume queue folder for a deleted topic.
         match (flushed.and(dispatched), list) {
             (Some(_), Ok(list)) => {
                 let mut on_disk = QueueIdsByTopic::new();
@@ -348,8 +348,8 @@ pub fn verify_and_show(
 /// modes:
 ///
 /// - For `for_each_record`, `visit` is set. `see` passes each record to it, and nothing is compared.
-/// - For `verify`, `visit` is `None`. `accept` compares queues and index with the record, and `see` does so for the
-///   records of deleted topics.
+/// - For `verify`, `visit` is `None`. `accept` compares queues and index with the record, except for the records of
+///   deleted topics, which `see` compares.
 struct Verifier<'a> {
     visit: Option<&'a mut Visit<'a>>,
     /// The callback of `verify_and_show`. Unlike `visit`, it also gets damaged records that were once written

@@ -46,9 +46,9 @@ struct Queue {
     next: i64,
     /// The entries that were read last, with the queue offset of the first.
     cached_block: (i64, Vec<QueueEntry>),
-    /// Entries that point to a later record than the one with their queue offset: (queue offset, actual entry, expected
-    /// entry). They are correct if the log later shows that the topic was recreated, and wrong otherwise. Only the
-    /// first ones are kept, but all are counted.
+    /// Entries that point further into the log than the record that the scan has found for their queue offset. Each is
+    /// (queue offset, actual entry, expected entry). They are correct if the log later shows that the topic was
+    /// recreated, and wrong otherwise. Only the first ones are kept, but all are counted.
     suspect_entries: Vec<(i64, QueueEntry, QueueEntry)>,
     suspect_count: u64,
 }
@@ -140,7 +140,7 @@ impl QueueCheck {
         Ok(locations)
     }
 
-    /// Compares the entry of a record. Also checks the entries before it that belong to no record.
+    /// Compares a record with its entry. Also checks the queue's earlier entries that no record has matched.
     pub(super) fn check_record(
         &mut self,
         record: &DispatchRecord<'_>,

@@ -47,7 +47,7 @@ pub enum Finding {
         /// Offset of its record.
         at: PhysicalOffset,
     },
-    /// An entry's log offset, size or tags code differs from that of the message with its queue offset.
+    /// An entry's log offset, size or tags code does not match the message at its queue offset.
     EntryWrong {
         queue: (String, i32),
         /// The entry's queue offset.
@@ -247,8 +247,8 @@ impl Findings {
         }
     }
 
-    /// The findings that indicate real damage: those that the next recovery does not fix, unlike the normal effects of
-    /// a crash or of copying a running store. Returns the first of them, and their total number.
+    /// The findings that the next recovery does not fix. They indicate real damage, unlike the normal effects of a
+    /// crash or of copying a running store. Returns the first of them, and their total number.
     #[must_use]
     pub fn damage(&self) -> (&[Finding], u64) {
         (&self.unrecoverable, self.total - self.recoverable)

@@ -1,5 +1,5 @@
 //! Merges the segments of one topic for a scan, so that the visitor gets each message once. The merge advances through
-//! the log offsets, keeping open the segments that cover the current one.
+//! the log offsets, and keeps a segment open while it covers the current offset.
 //!
 //! Segments overlap if an upload was repeated, and then have the same records. They also overlap if a restored broker
 //! and its original both kept running, and then have different records at the same offsets. So only byte-identical
@@ -16,6 +16,7 @@ use crate::segment::{BlockInfo, Segment};
 use crate::storage::Storage;
 
 pub(super) struct Merge<'v, V> {
+    /// The open segments.
     sources: Vec<SegmentCursor>,
     /// The messages below this log offset are gone for good.
     start: i64,
@@ -46,7 +47,7 @@ impl<'v, V: Visitor> Merge<'v, V> {
     }
 
     /// Adds a segment, after visiting all messages before its start. Segments must be added in the order of their
-    /// object names, which is that of their start offsets.
+    /// object names, which sorts them by start offset.
     pub(super) async fn add(
         &mut self,
         segment: &Segment,
@@ -133,7 +134,8 @@ impl<'v, V: Visitor> Merge<'v, V> {
     }
 
     /// Loads blocks until each source has a next record or is exhausted. A block outside the visitor's time range is
-    /// only counted, without being read, if no segments overlap and the index determines its offsets.
+    /// counted without being read, provided that no segments overlap and that the index tells which offsets the block
+    /// holds.
     async fn load_blocks(&mut self, log_range: &Range<i64>) -> io::Result<()> {
         let is_in_overlap = self.sources.len() > 1;
         for source in &mut self.sources {

@@ -132,7 +132,7 @@ fn segments_among(
     })
 }
 
-/// Visits the messages of all segments, or only those of `topic`, except those that the manifest marks as permanently
+/// Visits the messages of all topics, or only of `topic`. Skips messages that the manifest marks as permanently
 /// removed. Returns a summary for each topic folder.
 pub async fn scan(
     storage: &Storage,
@@ -171,7 +171,8 @@ pub async fn scan(
     for summary in &summaries {
         with_manifest.remove(&summary.folder);
     }
-    // The remaining topics have a manifest but no segment. Report those whose manifest shows that messages are missing.
+    // The remaining topics have a manifest but no segment. Report such a topic if its manifest shows that messages are
+    // missing.
     for folder in with_manifest {
         let summary = Merge::begin(storage, folder, visitor)
             .await?

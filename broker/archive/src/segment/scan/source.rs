@@ -5,8 +5,8 @@
 //! 1. While `next_block` offers a block, `load` it. These are separate calls so that the scan can skip a block, such as
 //!    one outside its time range, without reading it.
 //! 2. `peek` at all cursors, and take the record with the lowest log offset.
-//! 3. Pass that record to `skip_if_equal` of every cursor. This advances the cursor that it came from, and all that
-//!    have a duplicate.
+//! 3. Pass that record to `skip_if_equal` of every cursor. This advances the cursor that it came from, and every cursor
+//!    that has a duplicate.
 
 use std::io;
 use std::ops::Range;
@@ -73,8 +73,8 @@ impl SegmentCursor {
             .map(|number| self.index.blocks[number])
     }
 
-    /// Reads a block, and moves to its first selected record. A failed read ends the cursor; a block that cannot be
-    /// decompressed does not.
+    /// Reads a block, and moves to its first selected record. After a failed read, the cursor offers no more blocks.
+    /// After a failed decompression, it continues with the next block.
     pub(super) async fn load(&mut self, info: &BlockInfo) -> io::Result<()> {
         let compressed = self.chunks.read(info.range()).await;
         let compressed = compressed.inspect_err(|_| self.has_failed = true)?;

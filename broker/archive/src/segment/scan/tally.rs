@@ -103,7 +103,7 @@ impl<'v, V: Visitor> Tally<'v, V> {
         })
     }
 
-    /// `ends` has each queue's next offset after that segment.
+    /// Counts a finished segment. `ends` has each queue's next offset after it.
     pub(super) fn end_segment(&mut self, segment: &Segment, ends: &[(i32, i64)]) {
         for &(queue_id, end) in ends {
             self.skip_to(queue_id, end);
@@ -113,8 +113,8 @@ impl<'v, V: Visitor> Tally<'v, V> {
         self.visitor.advance(segment.length);
     }
 
-    /// Reports an unreadable object or block. Returns the error if the storage is unreachable, as all further objects
-    /// would fail too.
+    /// Reports an unreadable object or block. If the storage is unreachable, returns the error instead, because all
+    /// further objects would fail too.
     pub(super) fn record_unreadable(&mut self, error: io::Error) -> io::Result<()> {
         self.connection_failures += u32::from(error.kind() == io::ErrorKind::NotConnected);
         if self.connection_failures == MAX_CONNECTION_FAILURES {

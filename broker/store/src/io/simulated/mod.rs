@@ -3,7 +3,8 @@
 //! Each file has a live image, which programs read, and a durable one, which is left after a power cut. They differ in
 //! the 512-byte sectors written since the last sync. A cut keeps any subset of these sectors.
 //!
-//! A sector that was never written is a hole, and so is one that a cut leaves as zeros. Holes count as used space.
+//! A sector that was never written is a hole, and so is a sector that has only zeros after a power cut. Holes count as
+//! used space.
 //!
 //! Directory entries behave as on a journalling file system: files are created, renamed and removed in order, and a
 //! power cut keeps some prefix of the changes since the last [`Disk::sync_folder`]. The length of a file becomes
