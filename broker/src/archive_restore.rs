@@ -57,7 +57,7 @@ pub fn restore_archive(
         // Messages from a backup may have been stored under a longer retention time, which they should keep. Record
         // that now, because the next start can no longer tell that the store comes from a backup.
         .and_then(|()| broker.log.write_expiry_edits())
-        // Nor can it tell that running consumers may have read messages which this store lacks.
+        // Record a fork now for the same reason: running consumers may have read messages that this store lacks.
         .and_then(|()| {
             broker.positions.record_fork();
             broker.replication.maintain_journal()
@@ -78,8 +78,8 @@ fn to_start_error(refusal: Refusal) -> StartError {
     StartError::Setting(refusal.remark.into_owned())
 }
 
-/// New records must get log offsets above `archive_end`. If the commit log is empty, makes it start there, so that the
-/// restore need not pad it up to that offset.
+/// New records must get log offsets above `archive_end`. If the commit log is empty, makes the log start there, so that
+/// the restore need not pad it up to that offset.
 fn begin_empty_log(
     settings: &BrokerConfig,
     environment: &Environment,

@@ -1,4 +1,4 @@
-//! Wakes whatever waits for new messages when the store dispatches them: long polls, waiting receive requests, and the
+//! When the store dispatches new messages, wakes whatever waits for them: long polls, waiting receive requests, and the
 //! thread that delivers delayed messages.
 
 use std::collections::BTreeSet;

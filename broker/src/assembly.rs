@@ -43,6 +43,7 @@ use crate::statistics::Stats;
 use crate::transaction::{Asker, Producers, Transactions};
 use crate::waiting::Waiting;
 
+/// What has to be opened or resolved before the services can be built.
 pub(crate) struct Parts {
     pub(crate) config: Config<BrokerConfig>,
     pub(crate) identity: Identity,

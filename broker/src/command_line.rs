@@ -205,8 +205,8 @@ fn execute(arguments: &Arguments, proxy: Option<StartProxy>) -> Result<(), Strin
         return restore(config);
     }
     // Without a configuration file, settings that are changed at run time are saved in the store folder, so reload the
-    // configuration with write access to it. Skip that for a store of RocketMQ's DLedger mode, which is unsupported and
-    // must not be modified.
+    // configuration with write access to it. Skip the reload for a store of RocketMQ's DLedger mode, which is
+    // unsupported and must not be modified.
     let config = match arguments.options.config_file.is_none()
         && start_check::refuse_dledger(&config.get()).is_ok()
     {

@@ -2,9 +2,9 @@
 //! `NotReady` fails the readiness probe, while `Degraded` and `Warning` are only reported.
 //!
 //! Startup needs an exception. A deployment may start members one at a time, each when the previous one is ready. But
-//! the first member may be unable to store messages without the others: if that made it unready, they would never be
-//! started. So until this broker has been able to store messages once (`has_worked`), problems caused by absent members
-//! are only `Degraded`.
+//! the first member may be unable to store messages without the others. If that made it unready, the others would never
+//! be started. So until this broker has been able to store messages once (`has_worked`), problems caused by absent
+//! members are only `Degraded`.
 
 use std::sync::atomic::Ordering;
 
@@ -49,7 +49,7 @@ impl Broker {
         self.has_worked.fetch_or(is_healthy, Ordering::Relaxed);
         // Each problem above is `NotReady`, unless the exception for startup applies. So a broker that has a problem
         // and is still ready is waiting for other members to start. Their absence can make the next checks fail too, so
-        // the exception extends to those.
+        // the exception covers these checks as well.
         let waits_for_others = !is_healthy && problems.is_ready();
         self.check_essential_parts(
             &mut problems,
@@ -122,7 +122,7 @@ impl Broker {
             (Kind::Store, self.scrub.error()),
             (Kind::Access, self.replication.unsaved_users_problem()),
             (Kind::Catalog, self.catalog.warning()),
-            // All members share the archive. If its outage made them unready, it would stop every topic.
+            // All members share the archive. If its outage made them unready, every topic would stop.
             (Kind::Archive, archive_failure),
             (Kind::Archive, self.archiver.damage_problem()),
             (Kind::Archive, self.archive_reads.failure()),
@@ -208,7 +208,7 @@ impl Broker {
         })
     }
 
-    /// Adds to the reason why this slave does not replicate that consumers get nothing here, if that is so.
+    /// If this slave serves no consumers yet, adds that to the reason of its replication problem.
     fn with_effect_on_consumers(&self, mut problem: Problem) -> Problem {
         if self.log.has_yet_to_catch_up() {
             problem.reason += ". It serves no consumers until it has caught up with a master";
@@ -223,9 +223,8 @@ impl Broker {
         if let Some(reason) = self.role.election_problem.lock().clone() {
             return Some(Problem::new(NotReady, Kind::Elections, reason));
         }
-        // This broker has no role yet. A set that has had a master (an epoch) before may have to wait for other members
-        // to elect one. A new set needs only broker 0 for its first election, so there a missing role is a real
-        // failure.
+        // This broker has no role yet. If its set has had a master before, the next election may have to wait for other
+        // members. A new set needs only broker 0 for its first election, so there a missing role is a real failure.
         let epochs = self.store.log_store().epochs();
         let is_new = epochs.is_none_or(|part| part.newest_seen == 0);
         let impact = if is_new {
@@ -237,8 +236,8 @@ impl Broker {
         Some(Problem::new(impact, Kind::Elections, reason))
     }
 
-    /// The impact of a problem that is caused by absent members. At startup it leaves this broker ready, so that the
-    /// deployment goes on to start them.
+    /// The impact of a problem that is caused by absent members. At startup this broker stays ready, so that the
+    /// deployment goes on to start those members.
     fn impact_of_absent_members(&self) -> Impact {
         if self.has_worked.load(Ordering::Relaxed) {
             NotReady

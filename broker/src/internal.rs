@@ -58,7 +58,7 @@ pub fn health(running: &Running) -> ProblemList {
     running.broker.check_health()
 }
 
-/// The status of a broker in its cluster and in its broker set, where the name servers elect the master.
+/// The status of a broker in its cluster and in its elected set.
 #[derive(Clone, Copy, Debug)]
 pub struct Membership {
     /// The broker is the master, or knows the master.
@@ -69,7 +69,7 @@ pub struct Membership {
     pub is_in_sync: bool,
     /// The broker hears from its master, or from the slaves that it needs.
     pub is_in_touch: bool,
-    /// The site is closed for producers and consumers.
+    /// A fence has closed the site to producers and consumers.
     pub is_fenced: bool,
     /// The broker has detected a problem with its disk or its network.
     pub has_machine_fault: bool,

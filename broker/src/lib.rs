@@ -25,22 +25,27 @@
 //! Replication:
 //!
 //! - The *members* of a broker set are its master and its slaves.
-//! - An *epoch* is one master's numbered term, and the part of the log that it wrote in that term.
-//! - The *in-sync set* is like Kafka's ISR. A record is *confirmed* once all of that set have it. The *confirmed
-//!   offset* is the high watermark, up to which consumers may read.
+//! - An *epoch* is one master's numbered term. The word also names the part of the log that the master wrote in that
+//!   term.
+//! - The *in-sync set* is like Kafka's ISR. A record is *confirmed* once all members of that set have it. The
+//!   *confirmed offset* is the high watermark, up to which consumers may read.
 //! - A *lease* is a slave's promise to its elected master not to become master for some time.
 //! - A *report* is a broker's heartbeat to the name servers that elect masters.
 //! - A record is *dispatched* once it is in its consume queue.
+//! - A *standby* is a copy of a set at a second site. When that site takes over, a *fence* in the catalog closes the
+//!   first site to producers and consumers.
+//! - A *fork* is a point at which the log went on after it had lost its end.
 //!
 //! Metadata:
 //!
 //! - The *tables* are the in-memory state that is built from the journal. A *snapshot* is a full copy of them in the
-//!   journal, and a *gap* in the journal is a record that cannot be applied.
+//!   journal. A *gap* in the journal is a record that cannot be applied.
 //! - The *exports* are copies of the tables in RocketMQ's JSON files in `config/`.
 //! - A set that has *joined* the catalog keeps a *local copy* of it, and *follows* it by applying its changes to the
-//!   tables. A deleted topic leaves a *tombstone* there.
-//! - A *broker key* is a configuration key that the catalog sets for brokers. Such keys form an *overlay*, which hides
-//!   the local values.
+//!   tables. A deleted topic leaves a *tombstone* in the catalog. A set that is being taken out of service is
+//!   *draining*, and then *retired*.
+//! - A *broker key* (or *cluster key*) is a configuration key that the catalog sets for brokers. Such keys form an
+//!   *overlay*, which hides the local values.
 //!
 //! Consuming:
 //!
@@ -49,7 +54,7 @@
 //!   until it *ends*, by being acknowledged or dead-lettered. Pending messages are kept as *runs* of consecutive
 //!   offsets, and each change of them is a *step*.
 //! - A *seek* is a move of a group's offset that its consumers have yet to follow.
-//! - A *late start* is the start of a group without offsets after a topic's first message.
+//! - A *late start* happens when a group without offsets starts to read a topic, and skips its oldest messages.
 //! - A group has *dropped* a topic if it still has offsets there, but no longer subscribes to it.
 //! - A *module* is the WebAssembly code of one version of a *deployed* filter. An *attachment* binds a module or an SQL
 //!   expression to a group and a topic. A *runner* is a filter server that can run deployed filters, and its *verdict*
@@ -57,8 +62,8 @@
 //!
 //! Producing:
 //!
-//! - A *waiting* message is in an internal queue until a *copy* of it is appended to its topic. It is a *timer* (it has
-//!   a due time), has a delay level, or is a half message. To *recall* a timer is to cancel it.
+//! - A *waiting* message is in an internal queue until a *copy* of it is appended to its topic. It is a *timer* (a
+//!   message with a due time), a message with a delay level, or a half message. To *recall* a timer is to cancel it.
 //! - A *half message* is the message of an open transaction, and an *op message* marks it as committed or rolled back.
 //!   A *check* asks the producer for the outcome.
 //! - A deduplication *window* is the in-memory index of one topic's recent messages.
@@ -67,14 +72,14 @@
 //!
 //! - A topic's *low watermark* is the log offset below which its messages are hidden, because they have expired or an
 //!   operator has *purged* them.
-//! - A topic's *effective* retention is the longer of the *configured* one, which its attributes and the broker's
-//!   settings ask for, and the *recorded* one in the archive's table.
+//! - A topic's *effective* retention is the longer of two. The *configured* retention comes from the topic's attributes
+//!   and the broker's settings. The *recorded* retention is in the archive's table.
 //! - A *retention period* records which `fileReservedTime` applies to a part of the log. A *correction* marks a part as
 //!   younger than its timestamps say.
 //! - A *segment* is an immutable object in the archive, with one topic's messages from a range of the log. It is
 //!   *listed* while readers use it, and then *retired* until it is deleted.
-//! - Queue offsets that no segment has are a *gap* in the archive. Readers skip a gap that is recorded as *lost*. Any
-//!   other is a *hole*, at which they get an error.
+//! - A *gap* in the archive is a range of queue offsets that are in no segment. Readers skip a gap that is recorded as
+//!   *lost*. Any other gap is a *hole*, at which they get an error.
 #![recursion_limit = "256"]
 #![forbid(unsafe_code)]
 

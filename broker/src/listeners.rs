@@ -19,7 +19,7 @@ use crate::services::Broker;
 pub(crate) struct Listeners {
     pub(crate) addrs: Vec<SocketAddr>,
     pub(crate) port: u16,
-    /// Holds a port that the system chose until the server listens on it.
+    /// If the system has chosen the port, this reserves it until the server listens on it.
     _reserved: Option<tokio::net::TcpSocket>,
 }
 
@@ -103,9 +103,9 @@ pub(crate) async fn identity(
             "brokerIP1: the host \"{host}\" has no address; set it to one that clients reach"
         ))
     })?;
-    // A message id contains the broker's IP address, and clients connect to it to look the message up. Normally that is
-    // the resolved address. But a host name may resolve to loopback only on this machine; then use the bound address,
-    // or else the interface that leads to the name servers.
+    // A message id contains the broker's IP address, and clients connect to it to look the message up. Normally the id
+    // gets the resolved address. But a host name may resolve to loopback here, and to a real address elsewhere. In that
+    // case use the bound address, or else the interface that leads to the name servers.
     let store_ip = match settings.bind_ip() {
         _ if !resolved.ip().is_loopback() || !is_loopback_alias(&address).await => resolved.ip(),
         Ok(ip) if !ip.is_unspecified() => ip,

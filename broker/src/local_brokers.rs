@@ -1,4 +1,4 @@
-//! Lets components connect to brokers in the same process, whose advertised addresses may be reachable only from
+//! Lets components connect to brokers in the same process, even if a broker's advertised address is reachable only from
 //! outside. A proxy connects through in-memory pipes. Other components are redirected to the listening sockets.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -40,8 +40,8 @@ impl LocalBrokers {
         });
     }
 
-    /// Returns a dialer that opens a pipe if the address is the one that a local broker currently advertises. So routes
-    /// still decide whether a master or a slave is contacted.
+    /// Returns a dialer that opens a pipe if a local broker currently advertises the address. So routes still decide
+    /// whether a master or a slave is contacted.
     pub fn dialer(&self) -> Dialer {
         let entries = self.0.clone();
         Arc::new(move |address| {
@@ -56,7 +56,8 @@ impl LocalBrokers {
     }
 }
 
-/// Redirects this process's connections for the advertised client and replication addresses to the listening sockets.
+/// Redirects this process's connections to the broker's listening sockets, if they go to its advertised client or
+/// replication address.
 fn register_redirects(running: &Running) -> Vec<Arc<LocalServer>> {
     let (broker, listening) = (&running.broker, running.local_addr());
     let (identity, config) = (broker.identity.clone(), broker.config.clone());

@@ -100,7 +100,7 @@ pub struct Broker {
     #[doc(hidden)]
     pub registered_filters: Arc<RegisteredFilters>,
     pub(crate) deployed: Arc<DeployedFilterTable>,
-    /// Chooses the producer that is asked about a transaction.
+    /// Chooses which producer gets the check of a transaction.
     #[doc(hidden)]
     pub asker: Arc<Asker>,
     /// Empty; kept for API compatibility.

@@ -17,7 +17,7 @@ impl Broker {
     /// * a master has tried to deliver every delayed or timed message that is due by its clock;
     /// * a master has removed the expired messages of topics whose oldest messages are on its local disk;
     /// * a master has persisted all offset commits, and a slave has applied what its master has confirmed;
-    /// * the name servers that answer know all changes of topics.
+    /// * all responsive name servers know all changes of topics.
     ///
     /// It does not wait for slaves, flushes or transaction checks. If consume queue entries cannot be written to disk,
     /// it keeps waiting until they can.

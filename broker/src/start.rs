@@ -29,8 +29,9 @@ use crate::{archiver, ha, metrics, start_check};
 
 /// How long in-flight requests may take when the broker stops.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long sends may still wait for a slave during the drain. It must be more than 2 s shorter than `DRAIN_TIMEOUT`: a
-/// producer then gets 2 s to read its last answers, and its connection should close normally before the drain ends.
+/// How long sends may still wait for a slave during the drain. After that, a producer gets 2 s to read its last
+/// answers. So this must be more than 2 s shorter than `DRAIN_TIMEOUT`, for the connection to close normally before the
+/// drain ends.
 const SLAVE_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a master waits for the catalog before it first registers its topics.
 const CATALOG_TIMEOUT: Duration = Duration::from_secs(2);
@@ -86,8 +87,9 @@ impl Broker {
         Self::open_boxed(config, 0, environment, Box::new(|_| ())).await
     }
 
-    /// Boxes the future of `open`, to save compile time. A future is compiled in the crate that polls it, with all
-    /// tasks that it spawns, so each crate that starts a broker would otherwise compile most of this crate again.
+    /// Boxes the future of `open`, to save compile time. A future is compiled in the crate that polls it, together with
+    /// all tasks that it spawns. Without the box, each crate that starts a broker would compile most of this crate
+    /// again.
     #[inline(never)]
     fn open_boxed(
         config: Config<BrokerConfig>,
@@ -244,8 +246,8 @@ async fn wait_for_cluster(broker: &Broker) {
         broker.catalog.wait_until_caught_up(CATALOG_TIMEOUT).await;
     }
     broker.registrar.wait_for_first_registration().await;
-    // Wait briefly to learn from the other masters which consumer groups already exist. Until then, this broker
-    // cannot tell a new group from an existing one, and would start it at the first message.
+    // Wait briefly to learn from the other masters which consumer groups already exist. Until then, this broker cannot
+    // tell a new group from an existing one, and would start every group at the first message.
     let registered = broker.registration.registered.get();
     broker
         .positions

@@ -107,8 +107,8 @@ async fn maintain_journal(broker: Arc<Broker>) {
         .await
         .is_some()
     {
-        // A slave gets the cluster-wide settings through the journal. Refresh them first, since they determine what
-        // retention may delete.
+        // A slave gets the broker keys through the journal. Refresh them first, since they determine what retention may
+        // delete.
         broker.catalog.keys.refresh();
         // The argument says whether this broker expects its tables from a master's journal.
         archive_hold
@@ -184,7 +184,7 @@ async fn expire_clients(broker: Arc<Broker>) {
         let now_ms = broker.clock.now_ms();
         broker.locking.free_expired_locks();
         broker.quotas.forget_removed();
-        // A former master has statistics of topics that the present one has deleted.
+        // A former master has statistics of topics that the current master has deleted.
         if broker.config.get().broker.auto_delete_unused_stats {
             let exists = |topic: &str| {
                 broker.topics.contains(topic) || !broker.store.queues().of_topic(topic).is_empty()
@@ -216,7 +216,7 @@ async fn expire_filter_servers(broker: Arc<Broker>) {
 /// Periodically removes lagging slaves from the in-sync set, and saves that set.
 ///
 /// After a restart, messages that no slave has confirmed are hidden from consumers. This task also wakes the long polls
-/// when those become visible.
+/// when these messages become visible.
 async fn watch_slaves(broker: Arc<Broker>) {
     let mut hides_messages = broker.store.hides_messages();
     loop {

@@ -31,8 +31,8 @@ pub struct Environment {
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub struct Timings {
-    /// How long the broker waits for a client to answer a request that it has relayed to that client, either from an
-    /// admin tool or as part of request-reply messaging.
+    /// How long the broker waits for a client to answer a relayed request. Such a request comes from an admin tool, or
+    /// is part of request-reply messaging.
     pub client_answer: Duration,
     /// How long master and slave may take for each step of their handshake.
     pub handshake_step: Duration,

@@ -1,9 +1,9 @@
 //! Wrappers for `Mutex` and `RwLock` that prevent deadlocks by a fixed lock order. Debug builds assert the order.
 //!
-//! A thread that holds a lock may only wait for a lock of a higher [`rank`]. Most locks have the default rank `LEAF`,
-//! under which only `QUEUE_START` may be taken. The store's own locks, for appending and for dispatching messages to
-//! consume queues, are not checked. They rank between [`rank::SLAVES`] and [`rank::ARRIVALS`], since an append may
-//! dispatch, and so wake consumers, on the caller's thread.
+//! A thread that holds a lock may only wait for a lock of a higher [`rank`]. Most locks have the default rank `LEAF`.
+//! While holding one, a thread may take only a `QUEUE_START` lock. The store's own locks, for appending and for
+//! dispatching messages to consume queues, are not checked. They rank between [`rank::SLAVES`] and [`rank::ARRIVALS`],
+//! since an append may dispatch its message and wake consumers on the caller's thread.
 //!
 //! No ranked lock is held across an `await`; the guards are not `Send`. The following async locks are held across an
 //! `await`, and so must be taken before any ranked lock:
@@ -38,7 +38,7 @@ pub(crate) mod rank {
     pub(crate) const SLAVES: u8 = 6;
     /// The consumers to wake for the current batch of dispatched messages.
     pub(crate) const ARRIVALS: u8 = 7;
-    /// A state table whose holder takes a further `LEAF` lock, such as that of an entry or of another table.
+    /// A table under whose lock a `LEAF` lock is taken, such as that of an entry or of another table.
     pub(crate) const TABLE: u8 = 8;
     pub(crate) const LEAF: u8 = 9;
     /// The tables with the start offsets of archived queues. They rank last because the store's reader uses them, and
@@ -111,7 +111,7 @@ impl<G: DerefMut, const RANK: u8> DerefMut for Guard<G, RANK> {
 pub(crate) type MutexGuard<'m, T, const RANK: u8> = Guard<parking_lot::MutexGuard<'m, T>, RANK>;
 
 impl<T, const RANK: u8> MutexGuard<'_, T, RANK> {
-    /// Lets a thread that waits for the lock have it, and takes it again.
+    /// Hands the lock to a waiting thread, if there is one, and then takes it again.
     pub(crate) fn bump(guard: &mut Self) {
         parking_lot::MutexGuard::bump(&mut guard.0);
     }

@@ -56,7 +56,7 @@ pub(crate) struct RegistrationAnswer {
     pub(crate) refusal: Option<(i32, String)>,
     /// Whether the name server accepts incremental registrations, which contain a single topic.
     pub(crate) accepts_incremental: bool,
-    /// The address of another master that this registration has replaced in the routes.
+    /// The address of another master, if this registration has replaced it in the routes.
     pub(crate) replaced_master: Option<String>,
     /// For a slave: its master's address for clients.
     pub(crate) master_addr: Option<String>,
@@ -95,8 +95,8 @@ pub(crate) struct TopicReaders {
     pub(crate) visible: Vec<TopicReader>,
     /// Whether access control may have hidden further groups from this broker's account.
     pub(crate) is_partial: bool,
-    /// Whether a slave answered. A stale route can name a broker as master although it has restarted, perhaps without
-    /// its store.
+    /// Whether a slave answered. A stale route can still name a broker as master after it has restarted as a slave,
+    /// perhaps with an empty store.
     pub(crate) is_from_slave: bool,
 }
 
@@ -111,7 +111,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Sync + Unpin + std::fmt::Debug> Duplex f
 
 pub(crate) struct LogHistory {
     pub(crate) range: Range<i64>,
-    /// Empty if that broker has none, or is too old to report them.
+    /// Empty if the other broker has no epochs, or runs a release that does not report them.
     pub(crate) epochs: Vec<Epoch>,
 }
 
@@ -161,7 +161,7 @@ pub(crate) trait Peers: Send + Sync {
         is_first_contact: bool,
     ) -> Call<TopicReaders>;
 
-    /// Tells another master that a new group has started here with the messages of the last `age_ms`.
+    /// Tells another master that a new group has started at this broker, with the messages of the last `age_ms`.
     fn announce_start(&self, master: Target<'_>, reader: &TopicReader, age_ms: i64) -> Call<()>;
 
     /// A group's consumed offsets in a topic at another broker.
@@ -177,8 +177,7 @@ pub(crate) trait Peers: Send + Sync {
         extras: HeartbeatExtras,
     ) -> Call<Option<HeartbeatAnswer>>;
 
-    /// Sends the current master one step of the protocol by which it hands its role over to this broker. Returns the
-    /// end of its log.
+    /// Sends the current master one step of its handover to this broker. Returns the end of the master's log.
     fn hand_over(&self, master: Target<'_>, step: &HandOverRequest<'_>) -> Call<i64>;
 
     /// The runtime stats that `mqadmin brokerStatus` shows.

@@ -44,7 +44,7 @@ impl Refusal {
         Self::new(response::SYSTEM_ERROR, remark)
     }
 
-    /// For a request whose body cannot be parsed as the query that its code calls for.
+    /// For a request whose body is not the query that its request code requires.
     pub(crate) fn invalid_query(error: impl Display) -> Self {
         Self::error(format!("the body is not a query: {error}"))
     }
@@ -70,7 +70,7 @@ impl Refusal {
         }
     }
 
-    /// The reason for which the gate is shut determines the kind.
+    /// The refusal's kind depends on why the store's gate is shut.
     pub(crate) fn from_append_error(store: &Store, error: &AppendError) -> Self {
         let kind = match (error, store.log_store().gate().shut()) {
             (AppendError::Closed, _) => RefusalKind::Stopping,

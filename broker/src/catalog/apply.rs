@@ -30,9 +30,10 @@ pub(super) struct Batch<'a> {
     pub(super) unplaced: &'a mut BTreeSet<String>,
     pub(super) added_topics: usize,
     pub(super) added_groups: usize,
-    /// The retention times that this batch shortens. After the batch is written, they are logged and extended to retry
-    /// topics.
+    /// The retention times that this batch shortens. After the batch is written, each reduction is logged, and applied
+    /// to the related retry topics too.
     pub(super) retention_reductions: Vec<RetentionReduction>,
+    /// Whether the batch sets `fileReservedTime`.
     pub(super) sets_log_retention: bool,
     changes: Vec<Change>,
     topics_version: DataVersion,
@@ -135,8 +136,9 @@ impl Catalog {
                 .filter(|key| content.entries.contains_key(*key) == is_upsert)
                 .cloned()
                 .collect();
-            // Tombstones and broker keys get one batch each. A tombstone first checks its topic for new messages, and
-            // the deletion must follow immediately. A broker key is validated against the keys applied before it.
+            // Tombstones and broker keys get one batch each. A topic is checked for new messages before its tombstone
+            // is applied, and must be deleted right after that check. A broker key is validated against the keys
+            // applied before it.
             let batch_len = if is_stored_when_applied(kind) {
                 1
             } else {
@@ -174,7 +176,8 @@ impl Catalog {
             .iter()
             .map(|key| (key, self.add_to_batch(key, &mut batch)))
             .collect();
-        // A single changed topic is registered alone, unless it is unassigned. Anything else needs a full registration.
+        // A single changed topic is registered alone, unless the catalog no longer assigns it to this set. Anything
+        // else needs a full registration.
         let mut deleted = Vec::new();
         for change in &batch.changes {
             match change {
@@ -192,8 +195,8 @@ impl Catalog {
                 _ => {}
             }
         }
-        // Write the batch. Even if that fails, reload the cluster-wide configuration keys and clean up after the topics
-        // that are gone from the table.
+        // Write the batch. Even if that fails, reload the broker keys and clean up after the topics that are gone from
+        // the table.
         let written = writer.write(batch.changes);
         self.keys.refresh();
         for topic in deleted
@@ -229,7 +232,7 @@ impl Catalog {
     /// - An ordinary setting is stored in the copy first, even if applying it fails. A catalog that is rebuilt from the
     ///   copy then includes pending settings.
     /// - A tombstone or a removal updates the copy only after its effects, because the copy is the only record that it
-    ///   is done.
+    ///   has been applied.
     /// - A broker key is also stored only after it was applied, because slaves use it as soon as it is in the copy.
     fn add_to_batch(&self, key: &str, batch: &mut Batch<'_>) -> Result<(), Refusal> {
         let Some((kind, name)) = Kind::split(key) else {
@@ -246,8 +249,8 @@ impl Catalog {
             batch.changes.extend(copy_edit);
             return self.apply_entry(kind, name, entry, batch);
         }
-        // A tombstone, a broker key or a removal. If the copy needs no edit, it has been applied before, and is not
-        // repeated.
+        // A tombstone, a broker key or a removal. If the copy needs no edit, the entry has been applied before, and is
+        // not repeated.
         if let Some(copy_edit) = copy_edit {
             self.apply_entry(kind, name, entry, batch)?;
             batch.push(copy_edit);
@@ -255,10 +258,10 @@ impl Catalog {
         Ok(())
     }
 
-    /// Called before an entry changes a table. If the local copy already has this entry, the table should have matched
-    /// it, so the table's file must have been edited by hand; this logs a warning.
+    /// Called before an entry changes a table. If the local copy already has this entry, the table should match it
+    /// already. A difference means that the table's file was edited by hand, which is logged as a warning.
     ///
-    /// Only the first sync after a start or a change of role warns. It is recognised by `verdict` being still unset.
+    /// Only the first sync after a start or a change of role warns. During that sync, `verdict` is still `None`.
     pub(super) fn warn_if_edited(&self, kind: Kind, name: &str, batch: &Batch<'_>) {
         let key = kind.key(name);
         if self

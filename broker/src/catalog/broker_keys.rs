@@ -1,9 +1,8 @@
 //! Handles the broker keys, which `mqadmin cluster alter` sets. A change has two stages:
 //!
 //! 1. The broker that gets the request validates the value, and writes it to the catalog (`change_broker_key`).
-//! 2. Every master reads the changed entry, and validates it against its own configuration and topics
-//!    (`apply_broker_key`), before it stores the entry in its local copy. The master and its slaves use a key as soon
-//!    as it is in that copy.
+//! 2. Every master reads the changed entry, validates it against its own configuration and topics (`apply_broker_key`),
+//!    and then stores it in its local copy. The master and its slaves use a key as soon as it is in that copy.
 
 use minimq_common::properties_file::PropertiesFile;
 use minimq_protocol::internal::catalog::content::Edits;
@@ -84,7 +83,8 @@ impl Catalog {
         if let Some(entry) = entry {
             let mut requested = PropertiesFile::default();
             requested.set(key, &entry.value);
-            // Find the topics whose retention the value shortens, and shorten it for their archived messages too.
+            // Find the topics whose retention the value shortens, and shorten the retention of their archived messages
+            // too.
             let retention_reductions = self.metadata.reductions_by_settings(&requested);
             for change in self
                 .metadata

@@ -19,7 +19,7 @@ use crate::log::PendingChange;
 use super::follow::LEADER_TIMEOUT;
 use super::{Catalog, SyncState};
 
-/// How long a change waits for the changes before it, and for how long it is repeated after conflicts.
+/// How long a change waits for earlier changes, and also how long it is retried after conflicts.
 const CONTENTION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Computes edits from the latest catalog. A trait object, so that `change_locked` is compiled only once.
@@ -99,8 +99,8 @@ impl Catalog {
             // Bring this master up to date first. If it cannot write the entries to its journal, keep the error for
             // `check_applied` and go on: revoking a user needs no journal, and must work even then.
             let mut apply_result = self.handle_read_result(sync, Ok(update));
-            // There is no content if this broker is not a master or does not use the catalog. Fail with the journal
-            // error if there was one, and otherwise with that reason.
+            // `latest` is `None` if this broker is not a master or does not follow the catalog. Fail with that reason,
+            // unless there was a journal error.
             let Some(content) = self.latest() else {
                 return apply_result.and(Err(self
                     .why_not_following()

@@ -112,12 +112,12 @@ impl Catalog {
         module: &Bytes,
         requester: &dyn Requester,
     ) -> Result<PendingChange, Refusal> {
-        // Only validate: `change` passes the latest catalog to the closure, which makes no edits.
+        // Only validate. `change` serves here to get the latest catalog, and the closure makes no edits.
         self.change(|catalog, _| self.filters.plan_deployment(version, &versions_in(catalog)))
             .await?;
         if self.lacks_module(version) {
             let (filters, module) = (self.filters.clone(), module.clone());
-            // A call to the filter servers blocks, so it must not run on what may be the runtime's only thread.
+            // A call to the filter servers blocks, so it needs its own thread: the runtime may have only one.
             in_thread(move || filters.runner.load_everywhere(None, &module).map(drop)).await??;
         }
         let plan = |version: &FilterVersion| Ok(self.plan_local_deployment(version));
@@ -159,8 +159,8 @@ impl Catalog {
                 Ok(())
             })
             .await?;
-        // Also delete the module locally. If a deployment stored it but then failed to write the catalog entry, there
-        // is no entry whose removal would delete it.
+        // Also delete the module locally. A deployment may have stored the module and then failed to write the catalog
+        // entry. Removing the entry would not delete such a module.
         may_block(|| self.filters.delete(name, version)).map_err(Refusal::partly_applied)
     }
 

@@ -2,9 +2,9 @@
 //! slave receives its local copy of the catalog through replication, so at startup it only waits until it has caught up
 //! with its master.
 //!
-//! A `Waiting` broker normally becomes `Current` through `follow`. It starts serving earlier, as `Stale`, if the wait
-//! limit passes (`enforce_wait_limit`), or if it has just become master and a quick check finds its copy up to date
-//! (`serve_early_if_up_to_date`). `follow` goes on in both cases.
+//! A `Waiting` broker normally becomes `Current` through `follow`. In two cases it starts serving earlier, as `Stale`:
+//! the wait limit passes (`enforce_wait_limit`), or it has just become master and a quick check finds its copy up to
+//! date (`serve_early_if_up_to_date`). `follow` goes on in both cases.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +21,8 @@ use crate::log::Phase;
 
 use super::{Catalog, Failure, MembershipVerdict, SyncState, View};
 
-/// The duration of a long poll at the leader. Catalog entries that could not be applied are retried after each poll.
+/// How long the leading name server holds a long poll. Catalog entries that could not be applied are retried after each
+/// poll.
 const POLL_MS: i64 = 1_000;
 const MIN_BACKOFF: Duration = Duration::from_millis(5);
 const MAX_BACKOFF: Duration = Duration::from_millis(250);
@@ -34,8 +35,8 @@ impl Catalog {
     /// Asks the name servers whether the cluster has a catalog. Answers to registrations say so too, but a starting
     /// broker must know before it serves clients.
     pub(crate) async fn probe(&self) {
-        // No need to ask if this broker already knows of a catalog. But a store restored from a backup (which leaves a
-        // marker file) may be wrong about that.
+        // No need to ask if this broker already knows of a catalog. But that knowledge may be outdated if the store was
+        // restored from a backup, which leaves a marker file.
         if self.is_enabled() && !self.restore_marker().exists() {
             return;
         }
@@ -213,8 +214,8 @@ impl Catalog {
     /// Lets a new master serve at once if its local copy is up to date. Reading and checking a large catalog first
     /// would prolong the failover.
     async fn serve_early_if_up_to_date(&self, term: u64) -> Result<(), map::Refusal> {
-        // This shortcut is only for a failover. It is also skipped if the wait for the catalog is unlimited: that
-        // setting asks for certainty, and only reading the full catalog shows whether it has diverged from the local
+        // This shortcut is only for a failover. It is also skipped if the wait for the catalog is unlimited. The
+        // operator then wants certainty, and only a full read shows whether the catalog has diverged from the local
         // copy.
         if !self.log.catch_up.waits_after_failover() || self.wait_limit().is_none() {
             return Ok(());

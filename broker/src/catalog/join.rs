@@ -2,14 +2,14 @@
 //! `mqadmin cluster init` or `cluster join`:
 //!
 //! 1. `mqadmin` fetches the set's settings (`export_settings`), and merges them into the catalog.
-//! 2. It asks the set to `join`, and passes back the settings that it has merged. If they have changed meanwhile, the
-//!    command must be repeated.
+//! 2. `mqadmin` asks the set to `join`, and passes back the merged settings. If the set's own have changed meanwhile,
+//!    the command must be repeated.
 //! 3. The master stores the catalog (`initialize_copy`), applies it, and adds what the catalog lacks about this set
 //!    (`propose_missing_entries`).
 //!
-//! This file also handles a store that was restored from a backup, and has to join again, or was replaced by an empty
-//! one. The flag `wiped` in the set's catalog entry records such a replacement, after which the set's former messages
-//! cannot be counted.
+//! This file also handles two special stores. One that was restored from a backup has to join again. One that was
+//! replaced by an empty store gets the flag `wiped` in the set's catalog entry, because the set's former messages can
+//! then no longer be counted.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -40,9 +40,9 @@ impl Catalog {
         drop(self.log.journal.writer()?);
         self.probe().await;
         let mut sync = self.lock_sync().await;
-        // If there is no catalog yet, `mqadmin` is about to create one that lists this set. An empty store that finds
-        // its set listed would conclude that it has replaced an earlier store (`detect_replaced_store`), so remember
-        // that it is only joining.
+        // If there is no catalog yet, `mqadmin` is about to create one that lists this set. If the store is empty,
+        // `detect_replaced_store` would then conclude that it has replaced an earlier store. So remember that the set
+        // is only joining.
         sync.is_joining |= !self.is_enabled();
         // Catch up with the catalog. If there is none, only check that this broker could read one.
         if self.is_enabled() {
@@ -94,7 +94,7 @@ impl Catalog {
                 self.identity.name
             ));
         }
-        // A local setting has changed since `mqadmin` exported and merged them (`join.own`).
+        // A local setting has changed since `mqadmin` exported and merged the settings (`join.own`).
         if self.membership() != CatalogMembership::Member
             && let Some(key) = may_block(|| first_changed_key(&join.own, &self.local_values()))
         {
@@ -119,9 +119,9 @@ impl Catalog {
             .collect()
     }
 
-    /// Whether the store has no settings to merge, so that the set may join automatically. A set already found to need
-    /// `cluster join` (`Outside`) may not. Users are ignored, because even a new set has the initial users from its
-    /// configuration.
+    /// Whether the store has no settings to merge, so that the set may join automatically. False if the set is already
+    /// known to need `cluster join` (`Outside`). Users are ignored, because even a new set has the initial users from
+    /// its configuration.
     pub(super) fn may_join_automatically(&self) -> bool {
         let is_user = |key: &String| matches!(Kind::split(key), Some((Kind::User, _)));
         self.local_copy().version().is_none()
@@ -130,8 +130,7 @@ impl Catalog {
     }
 
     /// Detects that the set's store was replaced by an empty one, or that the original store or a backup is back. Puts
-    /// the new value of the `wiped` flag into `sync.wiped`, from where `propose_missing_entries` sends it to the
-    /// catalog.
+    /// the new value of the `wiped` flag into `sync.wiped`, for `propose_missing_entries` to send to the catalog.
     pub(super) fn detect_replaced_store(&self, sync: &mut SyncState, content: &Content) {
         let set = &self.identity.name;
         let Ok(Some(entry)) = content.get::<SetEntry>(set) else {
@@ -139,8 +138,8 @@ impl Catalog {
         };
         let is_new_store = self.local_copy().version().is_none();
         if is_new_store && !self.has_had_messages() {
-            // The catalog lists the set, but the store is empty, so it was replaced. That does not follow if the set is
-            // just joining, or is retired (out of use).
+            // The catalog lists the set, but the store is empty, so the store was replaced. That does not follow if the
+            // set is just joining, or is retired (out of use).
             if !sync.is_joining && entry.state != SetState::Retired && sync.wiped.is_none() {
                 tracing::warn!(
                     "the catalog knows {set}, but this store is empty: if the set had messages, check storePathRootDir \
@@ -274,8 +273,9 @@ impl Catalog {
         self.remove_restore_marker()
     }
 
-    /// A promoted standby has copied the fence of its source. A start drops it with the whole copy of the catalog, but
-    /// `--restore-archive` comes before that.
+    /// Removes the fence from a restored store. A standby that takes over has copied the fence of the site that it
+    /// replaces. A normal start clears the whole local copy, and the fence with it, but `--restore-archive` runs before
+    /// that.
     pub(crate) fn drop_fence_if_restored(&self) -> Result<(), Refusal> {
         if !(self.log.catch_up.is_fenced() && self.restore_marker().exists()) {
             return Ok(());

@@ -1,5 +1,5 @@
-//! Overlays the cluster-wide configuration keys on this broker's local configuration. They are read from the store's
-//! own copy of the catalog, so slaves, replaced brokers and restored stores have them without asking a name server.
+//! Overlays the broker keys on this broker's local configuration. The keys are read from the local copy of the catalog,
+//! so slaves, replaced brokers and restored stores have them without asking a name server.
 //!
 //! If both `mqadmin cluster alter` and `mqadmin broker alter` set a key, the later command wins:
 //!
@@ -33,7 +33,7 @@ const OVERRIDES_HEADER: &str = "# The changes of `mqadmin cluster alter`, by the
     overridden here.\n";
 
 type ClusterKeys = BTreeMap<String, BrokerKeyEntry>;
-/// The [`BrokerKeyEntry::at_ms`] of each cluster-wide entry that is overridden at this broker, by key.
+/// By key: the [`BrokerKeyEntry::at_ms`] of the catalog entry that `broker alter` has overridden at this broker.
 type Overrides = BTreeMap<String, i64>;
 
 pub(crate) struct KeyOverlay {
@@ -136,8 +136,8 @@ impl KeyOverlay {
             }
         })?;
         self.publish(&update);
-        // Make the change survive a restart. Record which cluster-wide entries it overrides, and take its keys off
-        // `IgnoredKeys`, the list of risky saved values that a start skips after an upgrade.
+        // Make the change survive a restart. Record which broker keys it overrides, and take its keys off
+        // `IgnoredKeys`. That list holds risky saved values, which are skipped at startup after an upgrade.
         self.record_overrides(&mut overrides)
             .and_then(|()| IgnoredKeys::stop_ignoring(&self.config.to_arc(), requested))
             .map_err(|why| {
@@ -148,8 +148,8 @@ impl KeyOverlay {
         Ok(update)
     }
 
-    /// Saves which cluster-wide entries are overridden here: those that were applied, but whose value the configuration
-    /// no longer uses.
+    /// Saves which broker keys are overridden here. They were applied earlier, but the configuration no longer uses
+    /// their values.
     fn record_overrides(&self, overrides: &mut Overrides) -> Result<(), String> {
         let applied = self.applied.lock().clone().into_iter();
         *overrides = applied
@@ -208,8 +208,7 @@ impl KeyOverlay {
                 {
                     "election".to_owned()
                 }
-                // No source of the operator's has set this value: `minimq` has preset it, or it is derived from other
-                // keys.
+                // The operator has not set this value: `minimq` has preset it, or it is derived from other keys.
                 Origin::Default if self.config.is_given(key.name) => "minimq".to_owned(),
                 Origin::Default => "other keys".to_owned(),
                 origin => origin.to_string(),

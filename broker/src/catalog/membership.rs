@@ -1,6 +1,6 @@
 //! Decides whether this set applies the catalog that it has read from the leading name server. It applies only a
-//! catalog that continues the history of its local copy. Any other could delete what an operator wants to keep, or
-//! bring back what was deleted.
+//! catalog that continues the history of its local copy. Any other catalog could delete wanted settings or topics, or
+//! bring back deleted ones.
 //!
 //! Each update from the leader goes through `handle_update`, which reaches one of four verdicts:
 //!
@@ -121,8 +121,8 @@ impl Catalog {
                     .chain(self.local_copy().keys()),
             );
             // `pending` lists the entries that failed to apply, and `unapplied` now has every key of the catalog and
-            // the local copy. Forget pending entries that are in neither, such as a topic tombstone that a rebuild of
-            // the catalog has dropped. Users are tracked separately.
+            // the local copy. Forget the pending entries whose keys are not among these, such as a tombstone that was
+            // dropped when the catalog was rebuilt. Users are tracked separately.
             let is_gone = |key: &String| {
                 !sync.unapplied.contains(key) && !matches!(Kind::split(key), Some((Kind::User, _)))
             };
@@ -142,8 +142,8 @@ impl Catalog {
         applied
     }
 
-    /// Compares the leader's catalog with the local copy. `is_incremental` skips the divergence check, which `content`
-    /// had passed before its latest changes.
+    /// Compares the leader's catalog with the local copy. With `is_incremental`, the check for divergence is skipped,
+    /// because an earlier version of `content` has passed it.
     fn evaluate_membership(&self, content: &Content, is_incremental: bool) -> MembershipVerdict {
         let (set, leader_version) = (&self.identity.name, &content.version);
         let Some(local_version) = self.local_copy().version() else {
@@ -187,8 +187,8 @@ impl Catalog {
             .values()
             .filter(|entry| entry.revision <= local_version.revision);
         old_entries.any(|entry| match Kind::split(&entry.key) {
-            // The copy stores a tombstone only once it is applied, so a missing one proves nothing. Nor does a missing
-            // fence, which a master of an earlier release does not store.
+            // The copy stores a tombstone only once it is applied, so a missing one is no sign of divergence. Nor is a
+            // missing fence: a master of an earlier release does not store fences.
             Some((Kind::Mark | Kind::Fence, _)) | None => false,
             // Broker keys are also stored only once applied, and a master of an earlier release stores none. So a
             // missing or older entry in the copy is normal. Only a different entry that is at least as new proves
@@ -225,15 +225,17 @@ impl Catalog {
                 self.identity.name
             );
         }
-        // Requests wait while the broker expects a catalog that it has not caught up with. If there is none, stop
-        // expecting it. If it is lost, serve from the local copy now, unless the operator has chosen to wait forever.
+        // Requests wait while the broker expects a catalog that it has not caught up with. If there is no catalog, stop
+        // expecting one. If the catalog is lost, serve from the local copy now, unless the operator has chosen to wait
+        // forever.
         match verdict.membership {
             CatalogMembership::NoCatalog => catch_up.withdraw_announcement(),
             CatalogMembership::Lost if self.wait_limit().is_some() => self.stop_waiting(sync.term),
             _ => {}
         }
-        // A set that has to join is restricted to administrators if it has not served clients yet (`Waiting`), or if it
-        // served with unverified settings (`Stale`) and this is its first verdict. Otherwise its phase stays as it is.
+        // A set that has to join is restricted to administrators in two cases: it has not served clients yet
+        // (`Waiting`), or it has served with unverified settings (`Stale`) and this is its first verdict. Otherwise its
+        // phase stays as it is.
         let previous_phase =
             catch_up.advance(sync.term, |phase| match (verdict.membership, phase) {
                 (CatalogMembership::NoCatalog | CatalogMembership::Member, _) => Phase::Current,

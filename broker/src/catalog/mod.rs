@@ -2,8 +2,8 @@
 //!
 //! The modules use these terms:
 //!
-//! - A set that has joined the catalog is a *member* of it. The *verdict* is the result of the last comparison of its
-//!   local copy with the name servers' catalog.
+//! - A set that has joined the catalog is a *member* of it. The *verdict* is the result of the last comparison of the
+//!   set's local copy with the name servers' catalog.
 //! - A master *proposes* edits to the leading name server, and *applies* the entries that it reads: it makes its tables
 //!   match them. An entry that cannot be fully applied stays *pending*, and is retried.
 //! - A *term* is not a Raft term: it begins when the broker starts, changes its role, or learns that there is a
@@ -96,22 +96,21 @@ pub(crate) struct SyncState {
     /// Topics that exist at this set although their catalog entries do not list the set. The master will propose adding
     /// it.
     unplaced: BTreeSet<String>,
-    /// Whether `mqadmin` has fetched this broker's settings to create a catalog. A broker with an empty store that
-    /// finds its set in the catalog normally concludes that its store was wiped. That does not follow if the set has
-    /// only just been added.
+    /// Whether `mqadmin` has fetched this broker's settings to create a catalog. Normally, if the catalog lists a set
+    /// whose store is empty, the store was wiped. That does not follow if the set has only just been added.
     is_joining: bool,
     /// A value yet to be proposed for the set's `wiped` flag, which says that its store was replaced by an empty one.
     wiped: Option<bool>,
 }
 
-/// What this broker has last learnt of the catalog.
+/// What this broker has last learnt about the catalog, and the problems that it reports.
 #[derive(Default)]
 pub(crate) struct View {
     /// The leading name server's catalog, whether or not this set applies it.
     content: Arc<Content>,
     /// `None` until the leading name server or this broker's master has answered.
     verdict: Option<MembershipVerdict>,
-    /// Why entries are not fully applied, by key.
+    /// The pending entries: for each key, why its entry is not fully applied.
     pending: BTreeMap<String, String>,
     sync_failure: Option<Failure>,
     /// Why this master's local changes to users could not be proposed.

@@ -47,7 +47,7 @@ impl Catalog {
         local.is_none_or(|(local, _)| local.hash != version.hash)
     }
 
-    /// Decides whether this broker has to store the module. The plan never evicts older versions to make room: those
+    /// Decides whether this broker has to store the module. The plan never evicts older versions to make room: versions
     /// are deleted only through the catalog.
     pub(super) fn plan_local_deployment(&self, version: &FilterVersion) -> DeploymentPlan {
         if !self.lacks_module(version) {
@@ -149,7 +149,7 @@ impl Catalog {
             .collect()
     }
 
-    /// Asks one broker after another, with hedged requests, and returns the first module with the right hash.
+    /// Asks one broker after another, without waiting for slow ones, and returns the first module with the right hash.
     async fn download(
         &self,
         version: &FilterVersion,

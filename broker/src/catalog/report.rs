@@ -41,14 +41,13 @@ impl Catalog {
     }
 
     pub(crate) fn report(&self) -> MembershipReport {
-        // Read this flag before the version. If a master reports that it is caught up, its slave counts itself as
-        // caught up once it has the reported version. In the other order, that version could be an outdated one.
+        // Read this flag before the version, or the flag could be true with an outdated version. A slave relies on
+        // both: if its master is caught up, the slave counts as caught up once it has the reported version.
         let is_caught_up = self.log.catch_up.is_current();
         let pending = self.view.lock().pending.clone();
         let mut report = MembershipReport::default();
         report.applied = self.local_copy().version();
-        // Apply the broker settings in the local copy now, because tools assume that those of the reported version are
-        // in effect.
+        // Apply the broker keys of the local copy now, because tools assume that the reported version is in effect.
         self.keys.refresh();
         report.knows_broker_keys = true;
         report.checks_access = self.access.is_some();
@@ -129,7 +128,7 @@ impl Catalog {
         Some(cause.map_or_else(|| state.to_owned(), |cause| format!("{state}: {cause}")))
     }
 
-    /// Why this broker refuses producers and consumers, unless a fence does. `None` if it serves them.
+    /// Why this broker refuses producers and consumers. `None` if it serves them, or if the reason is a fence.
     pub(crate) fn why_closed(&self) -> Option<String> {
         self.why_not_following()
             .filter(|_| !self.log.catch_up.serves() && !self.log.catch_up.is_fenced())

@@ -25,8 +25,8 @@ use super::{Catalog, Requester, SyncState};
 
 /// Messages stored within this time after a tombstone are deleted too, to allow for clock skew and propagation delay.
 const GRACE_MS: i64 = 10_000;
-/// Maximum number of messages searched per wait queue. If more have arrived since the tombstone, one of them is assumed
-/// to belong to the deleted topic.
+/// Maximum number of messages searched in each internal queue of waiting messages. If more have arrived since the
+/// tombstone, one of them is assumed to belong to the deleted topic.
 const MAX_SEARCHED: i64 = 10_000;
 
 impl Catalog {
@@ -65,7 +65,7 @@ impl Catalog {
 
     /// Schedules the catalog entries that must be applied again after a topic is deleted at this broker. The deletion
     /// removes the topic's settings and the groups' consume modes for it. If the topic has been recreated in the
-    /// catalog, both must be restored from their entries.
+    /// catalog, its settings and these modes must be restored from the catalog's entries.
     pub(super) fn schedule_reapply_after_deletion(&self, sync: &mut SyncState, content: &Content) {
         let mut dependents = Vec::new();
         let mut may_delete = false;
@@ -95,7 +95,7 @@ impl Catalog {
         };
         let tombstone: Mark = entry.decode()?;
         if let Some(existing) = self.metadata.topics.entry(topic) {
-            // No grace period for a recreated topic: a message in that period may belong to the new topic.
+            // No grace period for a recreated topic: a message from that period may belong to the new topic.
             let is_recreated = batch.content.entries.contains_key(&Kind::Topic.key(topic));
             let cutoff_ms = tombstone.at_ms + if is_recreated { 0 } else { GRACE_MS };
             if let Err(refusal) = self.check_no_messages_after(topic, cutoff_ms) {
@@ -121,7 +121,7 @@ impl Catalog {
     }
 
     fn check_no_messages_after(&self, topic: &str, cutoff_ms: i64) -> Result<(), Refusal> {
-        // No message can be newer than a cutoff that neither the clock nor the commit log has passed.
+        // If neither the clock nor the log's last timestamp has passed the cutoff, no message can be newer than it.
         if self
             .clock
             .now_ms()
@@ -193,8 +193,8 @@ impl Catalog {
     }
 }
 
-/// Removes a topic's permissions. Retry and dead-letter topics are exempt, because the catalog holds no permissions
-/// from which to reopen them.
+/// Removes a topic's permissions. Retry and dead-letter topics are exempt, because the catalog does not hold their
+/// permissions, and so could not restore them.
 fn close_topic(mut topic: FullTopic, batch: &mut Batch<'_>) {
     if topic.perm != 0 && !is_retry_or_dlq_topic(&topic.topic_name) {
         Arc::make_mut(&mut topic.base).perm = 0;

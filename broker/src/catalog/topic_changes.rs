@@ -29,8 +29,8 @@ use super::{Catalog, Requester};
 const ROUTE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Catalog {
-    /// Creates or updates topics at the broker sets `sets`, or at this set if `None`. The returned string is a remark
-    /// about a set that was skipped because it accepts no new topics.
+    /// Creates or updates topics at the broker sets `sets`, or at this set if `None`. A set that accepts no new topics
+    /// is skipped, and the returned string says so.
     pub(crate) async fn set_topics(
         &self,
         topics: Vec<FullTopic>,
@@ -56,8 +56,8 @@ impl Catalog {
                 let catalog_entry = content.get::<TopicEntry>(&topic.topic_name)?;
                 let is_in_catalog = catalog_entry.is_some();
                 let name = &topic.topic_name;
-                // Start from the catalog's entry, else from the local topic, else from an empty entry if another set
-                // has the topic. `None`: the topic is new.
+                // Start from the catalog's entry, or else from the local topic. If only another set has the topic,
+                // start from an empty entry. `None`: the topic is new.
                 let existing = catalog_entry
                     .or_else(|| Some(self.entry_of_topic(&self.metadata.topics.entry(name)?)))
                     .or_else(|| {
@@ -107,9 +107,9 @@ impl Catalog {
     /// Finds topics that look new, but exist at another broker set.
     ///
     /// Shortening an existing topic's retention deletes messages, and so needs the right to delete. A topic that was
-    /// auto-created at another set may have no catalog entry, and would escape that check. Its route reveals it, so
-    /// this returns those of `topics` that have a route but no entry. Routes are queried only if the request changes
-    /// the retention and the requester lacks that right.
+    /// auto-created at another set may have no catalog entry, and would escape that check. So this returns the topics
+    /// that have a route but no entry. Routes are queried only if the request changes the retention and the requester
+    /// lacks that right.
     async fn find_auto_created_topics(
         &self,
         topics: &[FullTopic],
@@ -180,8 +180,8 @@ impl Catalog {
                 .check_reserve_time(&config, &after)
                 .map_err(Refusal::error)?;
             // A shorter retention deletes messages, so it needs an extra right. The topic may exist only at other sets,
-            // so the old retention comes from the catalog entry. If this set's archive has recorded a longer one, that
-            // counts instead.
+            // so the old retention comes from the catalog entry. If this set's archive has recorded a longer retention,
+            // that one counts instead.
             let old_hours = tables
                 .configured_retention_hours(&config, &before)
                 .max(tables.recorded_retention_hours(name));
@@ -210,8 +210,8 @@ impl Catalog {
     ) -> Result<Option<String>, Refusal> {
         let (name, placement) = (&requested.topic_name, Placement::of(requested));
         copy_topic_flags(entry, requested);
-        // `mqadmin`'s diagnosis reports a topic that was deleted at only some sets (`deleted_at`). An update ends that
-        // report.
+        // `mqadmin`'s diagnosis reports a topic that was deleted at only some sets (`deleted_at`). After an update it
+        // should no longer do so.
         entry.deleted_at.clear();
         if sets.is_none() {
             self.refuse_copied_zero_write_queues(entry, requested, content)?;
@@ -249,8 +249,8 @@ impl Catalog {
     }
 
     /// Guards against a side effect of RocketMQ's `updateTopicPerm`. That tool copies the queue counts of the first set
-    /// in the topic's route, and sends them to every master. If that set is being drained or removed from the topic,
-    /// its route shows 0 write queues, so the topic would lose its write queues everywhere. The request looks just like
+    /// in the topic's route, and sends them to every master. If that set is being drained, or the topic is leaving it,
+    /// the route shows 0 write queues, so the topic would lose its write queues everywhere. The request looks just like
     /// `updateTopic`, so this refuses any 0 that seems to be copied in this way.
     fn refuse_copied_zero_write_queues(
         &self,
@@ -316,8 +316,8 @@ impl Catalog {
             requester.recheck_access()?;
             edits.is_urgent = true;
             if let Some(mut entry) = content.get::<TopicEntry>(name)? {
-                // `left` lists the sets that have lost their placement but keep the messages, and `deleted_at` those
-                // that have deleted the topic.
+                // `left` lists the sets that have lost their placement but keep the messages. `deleted_at` lists the
+                // sets that have deleted the topic.
                 entry.left.remove(set);
                 if entry.sets.remove(set).is_some() {
                     cancel_resize(&mut entry, name)?;
@@ -353,8 +353,8 @@ impl Catalog {
         self.pulls.resume_polls_of_topic(deleted_topic);
     }
 
-    /// Raises the retention in the topics' catalog entries to at least `hours`. Applying the catalog would otherwise
-    /// undo a longer retention taken from the archive.
+    /// Raises the retention in the topics' catalog entries to at least `hours`. Otherwise, applying the catalog would
+    /// undo a longer retention that this broker has taken over from the archive.
     pub(crate) async fn raise_retention(
         &self,
         hours: BTreeMap<String, i64>,
@@ -403,7 +403,7 @@ fn extras_of(entry: &TopicEntry) -> TopicExtras {
 }
 
 /// Cancels any unfinished resize, before the placements change again. Fails if the resize has paused sends to the
-/// topic. Otherwise it is only waiting to lower the read queue counts, and can be dropped.
+/// topic. Otherwise the resize is only waiting to lower the read queue counts, and can be dropped.
 fn cancel_resize(entry: &mut TopicEntry, name: &str) -> Result<(), Refusal> {
     if entry.is_paused() {
         return Err(Refusal::error(format!(

@@ -1,7 +1,7 @@
 //! Applies the topic entries of the catalog to the topic table, and exports the table as entries.
 //!
-//! Applying an entry adds changes to a `Batch`, which the caller writes. An error does not take them back: the entry
-//! stays pending.
+//! Applying an entry adds changes to a `Batch`, which the caller writes. After an error, the changes stay in the batch,
+//! and the entry stays pending.
 //!
 //! This set may have a topic although the topic's entry does not list the set. `apply_topic` then keeps the local
 //! placement and notes the topic in `batch.unplaced`. Later, `add_unlisted_placement` adds that placement to the
@@ -45,7 +45,7 @@ impl Catalog {
             batch.unplaced.insert(name.to_owned());
         }
         // `entry.left` lists the sets from which the topic was removed. Such a set gets no queues and no permissions
-        // (`NONE`). Any other set that the entry does not list keeps what it has.
+        // (`NONE`). Any other set that the entry does not list keeps its placement.
         let placement = match (entry.sets.get(&self.identity.name), &existing) {
             (Some(placement), _) => *placement,
             (None, Some(_)) if entry.left.contains(&self.identity.name) => Placement::NONE,
@@ -77,8 +77,8 @@ impl Catalog {
             .and(refuse_unknown_fields(&entry.other))
     }
 
-    /// Copies the placement and flags to `topic`. If that would remove queues with unread messages, they stay readable
-    /// and an error is returned.
+    /// Copies the placement and flags to `topic`. If that would remove queues with unread messages, those queues stay
+    /// readable and an error is returned.
     fn apply_placement(
         &self,
         topic: &mut TopicConfig,
@@ -95,7 +95,7 @@ impl Catalog {
         }
         topic.write_queue_nums = placement.write;
         topic.perm = placement.perm;
-        // Check for unread messages, unless the operator has given them up by retiring the set.
+        // Check for unread messages, unless the operator has given up these messages by retiring the set.
         let reduction_check = match self.is_retired() {
             true => Ok(()),
             false => self
@@ -243,7 +243,7 @@ impl Catalog {
         if self.why_pending(&Kind::Mark.key(name)).is_some() {
             placement.perm = perm::READ | perm::WRITE;
         }
-        // `leave` moves only a placed set to `entry.left`, so `place` comes first even for `NONE`.
+        // `leave` adds a set to `entry.left` only if it has a placement, so `place` comes first even for `NONE`.
         entry.place(set, placement);
         if placement == Placement::NONE {
             entry.leave(set);

@@ -8,8 +8,9 @@
 //! - `run_user_sync`: from a master's own state to the catalog.
 //! - `poll_users_without_master`: from the catalog to a slave that has no master.
 //!
-//! *Signers* are the accounts with which a set's brokers sign their own requests. Changing one through another set
-//! would stop this set's replication. So the catalog lists each set's signers, and every master can protect them.
+//! *Signers* are the accounts with which a set's brokers sign their own requests. Changing such an account through
+//! another set would stop this set's replication. So the catalog lists each set's signers, and every master can protect
+//! them.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -31,8 +32,8 @@ use super::Catalog;
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 impl Catalog {
-    /// Applies the catalog's users. If the catalog has never had any, this set keeps its local users until it has
-    /// proposed them.
+    /// Applies the catalog's users. If the catalog has never had any, this set keeps its local users and proposes them
+    /// later.
     pub(super) fn apply_users(&self, catalog: &Content) -> Result<(), String> {
         match &self.replication.users {
             Some(users) if CatalogUsers::last_change(catalog).is_some() => users.apply_catalog(catalog),
@@ -108,7 +109,8 @@ impl Catalog {
             .map_or(Ok(outcome), |why| Err(self.not_applied_error(&why)))
     }
 
-    /// The signers of all sets that are not retired. For this set, the current accounts are used instead of its entry.
+    /// The signers of all sets that are not retired. For this set, its current accounts count instead of its catalog
+    /// entry.
     fn signers_in(&self, catalog: &Content) -> Vec<String> {
         let is_retired = |set| {
             matches!(
@@ -133,8 +135,8 @@ impl Catalog {
         (accounts != known.accounts).then_some(Signers { accounts, ..known })
     }
 
-    /// A background loop that proposes what only this master knows: passwords edited in `users.json`, its set's
-    /// signers, and the first users of a catalog that has none.
+    /// A background loop that proposes three things that only this master knows: passwords edited in `users.json`, its
+    /// set's signers, and its users if the catalog has none yet.
     pub(super) async fn run_user_sync(&self) {
         let Some(local_users) = &self.replication.users else {
             return;
@@ -219,7 +221,7 @@ impl Catalog {
     }
 }
 
-/// Adds the edits for a change of users, and for what this master has yet to propose.
+/// Adds to `edits` a change of users, and any local changes that this master has yet to propose.
 fn edit_users<T>(
     local_users: &ReplicatedUsers,
     catalog: &Content,
@@ -228,7 +230,7 @@ fn edit_users<T>(
 ) -> Result<T, Refusal> {
     let before = CatalogUsers::of(catalog).users;
     let active_users = local_users.active();
-    // A catalog that has never had users starts with this set's.
+    // A catalog that has never had users starts with this set's users.
     let is_first = CatalogUsers::last_change(catalog).is_none();
     let mut after = Users::clone(if is_first { &active_users } else { &before });
     after.take_edited_passwords(&active_users, catalog);

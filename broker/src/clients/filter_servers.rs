@@ -66,7 +66,8 @@ impl FilterServerRegistry {
             .iter()
             .chain(before)
             .filter(|entry| entry.runs_deployed);
-        // `None` sorts first, so this takes the first runner without a recent failure, or else the oldest failure.
+        // `None` sorts first, so this takes the first runner without a recent failure, or else the one whose failure is
+        // oldest.
         let best = runners.min_by_key(|entry| {
             entry
                 .last_failure
@@ -98,7 +99,7 @@ impl FilterServerRegistry {
         }
     }
 
-    /// Forgets the compile status of modules that are not in `hashes`, since the servers may evict them from their
+    /// Forgets that servers have compiled any module outside `hashes`, since they may evict such modules from their
     /// caches.
     pub(crate) fn retain_modules(&self, hashes: &[String]) {
         for entry in self.entries.lock().iter_mut() {

@@ -9,8 +9,8 @@ use crate::base::{HashMap, Mutex, Refusal};
 use crate::config::BrokerConfig;
 use crate::selector::PullFilter;
 
-/// Requests up to this size are exempt from the byte limit; only their number is limited, elsewhere. Otherwise a few
-/// large requests could use up the limit and lock out ordinary pulls and admin requests, which are small.
+/// Requests up to this size are exempt from the byte limit; other settings limit their number. Otherwise a few large
+/// requests could use up the limit and lock out ordinary pulls and admin requests, which are small.
 const MAX_EXEMPT_BYTES: usize = 2 << 10;
 
 /// A guard that counts a request's bytes against the limit until it is dropped. Holds `None` for an exempt request.

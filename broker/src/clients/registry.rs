@@ -44,10 +44,10 @@ pub struct Member {
     pub library_version: Option<Arc<str>>,
     /// Time of the last heartbeat, ms since 1970.
     pub seen_ms: i64,
-    /// The rights of the account that has signed that heartbeat.
+    /// The rights of the account that has signed the last heartbeat.
     pub(crate) rights: Rights,
-    /// Whether the broker can send requests to the client. False for a gRPC client to which its proxy has no open
-    /// stream.
+    /// Whether the broker can send requests to the client. False for a gRPC client if its proxy has no open stream to
+    /// it.
     pub(crate) accepts_requests: bool,
     pub(crate) topics: Arc<[MemberTopic]>,
 }
@@ -85,7 +85,7 @@ impl Member {
         self.address != self.connection.peer()
     }
 
-    /// A client that uses several proxies has one entry for each. Only the newest is kept.
+    /// A client that uses several proxies has one entry for each proxy. Only the newest is kept.
     pub(crate) fn deduplicated(mut members: Vec<Self>) -> Vec<Self> {
         members.sort_by(|a, b| (&a.client_id, b.seen_ms).cmp(&(&b.client_id, a.seen_ms)));
         members.dedup_by(|a, b| {
@@ -143,9 +143,9 @@ struct Tables {
 /// Where a member of a consumer group keeps its offsets.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Membership {
-    /// A push consumer of a clustering group stores them at the broker.
+    /// A push consumer of a clustering group stores its offsets at the broker.
     SharesOffsets,
-    /// It broadcasts, or its application pulls by itself.
+    /// The member broadcasts, or its application pulls by itself.
     MayKeepOwnOffsets,
 }
 
@@ -161,8 +161,8 @@ struct Requester {
 pub struct Changed {
     /// Members or topics have changed, so the group must be notified.
     pub membership: bool,
-    /// The member is new or has changed its subscriptions, and they differ from another member's. Only one other member
-    /// is compared, so this can miss a difference in a group that was already inconsistent.
+    /// The member is new or has changed its subscriptions, and they differ from those of another member. Only one other
+    /// member is compared, so this can miss a difference in a group that was already inconsistent.
     pub mixed: bool,
     /// The group already has a member with the same client id at another IP address.
     pub duplicate_id: bool,
@@ -304,8 +304,8 @@ impl ClientRegistry {
         if let Some(previous_id) = previous_id.filter(|_| is_new_id) {
             tables.forget_producer_client(&previous_id, connection_id);
         }
-        // Route replies for this client id to this connection if the id is free. Also take the id over if the
-        // connection has just joined with it, unless an open connection of another account holds it.
+        // Route replies for this client id to this connection if the id is free. A connection that has just joined with
+        // this id also takes the id over, unless an open connection of another account holds it.
         if is_id_unclaimed || is_new_id && !is_held_by_other_account {
             tables.producer_clients.insert(client, member);
         }
@@ -481,8 +481,9 @@ impl ClientRegistry {
     /// Records where to deliver the replies to a client's request-reply messages. A connection has at most one client
     /// id.
     ///
-    /// The broker may not have noticed that a client's old connection is dead, so a new one takes over. It must have
-    /// the same account, and a heartbeat with the client id: a responder that passes a request on names the id too.
+    /// The broker may not have noticed that a client's old connection is dead, so a new connection takes over. The new
+    /// one must have the same account, and must have sent a heartbeat with the client id. The id in a request is not
+    /// enough, because a responder that passes a request on names that id too.
     pub(crate) fn register_requester(
         &self,
         client_id: &str,
@@ -564,7 +565,7 @@ impl ClientRegistry {
     }
 }
 
-/// Released methods that the broker itself does not call.
+/// Methods that are kept for API compatibility. The broker itself does not call them.
 impl ClientRegistry {
     /// Removes the clients whose heartbeats have stopped. Returns their connections, which must be closed.
     pub fn expire(&self, now_ms: i64) -> Vec<Connection> {

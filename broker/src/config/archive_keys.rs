@@ -1,6 +1,7 @@
 //! Configuration keys of the archive.
 //!
-//! `fileReservedTime` is the retention time of the commit log, and the attribute `reserve.time` that of one topic.
+//! `fileReservedTime` is the retention time of the commit log, and the attribute `reserve.time` is the retention time
+//! of one topic.
 
 use minimq_archive::Location;
 use minimq_common::config::ByteSize;
@@ -65,8 +66,8 @@ impl BrokerConfig {
         )
     }
 
-    /// Validates a retention time for a broker without an archive, where it cannot exceed that of the commit log
-    /// (`fileReservedTime`). `what` names the setting in the error.
+    /// Validates a retention time for a broker without an archive. The time cannot exceed `fileReservedTime` there.
+    /// `what` names the setting in the error.
     pub(crate) fn check_retention_without_archive(
         &self,
         what: &str,

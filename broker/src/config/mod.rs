@@ -2,7 +2,7 @@
 //! validation, and the settings derived from them.
 //!
 //! The keys are declared with `minimq_common::config!`, which explains their flags. A key's doc comment is its help
-//! text. For an ignored key, it gives the meaning in RocketMQ.
+//! text. For an ignored key, the comment says what the key does in RocketMQ.
 
 mod archive_keys;
 mod broker_keys;
@@ -165,12 +165,13 @@ pub(crate) enum WhenAlone {
     /// With `SLAVE_NOT_AVAILABLE`, because the operator has explicitly asked for synchronous replication.
     #[default]
     ReportsNoSlave,
-    /// With success. No failover loses those messages, because the name servers elect only members that are in sync.
+    /// With success. A failover cannot lose these messages, because the name servers elect only members that are in
+    /// sync.
     Succeeds,
 }
 
 impl WhenAlone {
-    /// `Succeeds` if the broker is a `SYNC_MASTER` only by default: masters are elected, and the operator has not set
+    /// Returns `Succeeds` if `SYNC_MASTER` is only the default role: masters are elected, and the operator has not set
     /// `brokerRole`.
     pub(crate) fn of(config: &Config<BrokerConfig>) -> Self {
         if config.get().store.enable_controller_mode && !config.is_given("brokerRole") {
@@ -324,8 +325,8 @@ impl BrokerConfig {
                 ));
             }
         }
-        // Checked only on slaves, which need the credentials. A master must still start if it inherits just one of the
-        // two from an environment that all servers on the machine share.
+        // Checked only on slaves, which need the credentials. A master must still start with just one of the two keys,
+        // which it may inherit from the machine's environment.
         if self.is_slave() && self.access_key.is_some() != self.secret_key.is_some() {
             return Err("accessKey and secretKey belong together: set both, or neither".to_owned());
         }

@@ -1,5 +1,5 @@
 //! Merges the sources of a broker's configuration by precedence: presets, file, run-time changes, environment and
-//! command line. Cluster-wide keys are applied later, once the store is open (`catalog/key_overlay.rs`).
+//! command line. The catalog's broker keys are applied later, once the store is open (`catalog/key_overlay.rs`).
 //!
 //! "Altered" keys were changed at run time, as by `mqadmin broker alter`, and saved in the store.
 //!
@@ -33,7 +33,7 @@ pub enum Program {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Layer {
     Preset,
-    /// The altered keys in the store, when `mqbroker` runs with `-c`. They are left from a run without `-c`. Newer
+    /// The altered keys in the store, when `mqbroker` runs with `-c`. They are left over from a run without `-c`. Newer
     /// changes are saved in the configuration file, so that file overrides them.
     FormerlyAltered,
     File,
@@ -116,7 +116,8 @@ impl BrokerSources<'_> {
             self.writable_file()
                 .unwrap_or_else(|| root.join(ALTERED_FILE)),
         );
-        // Save the list of ignored values only if the configuration is valid, because the list is never computed again.
+        // Save the list of ignored values only if the configuration is valid, because a saved list is never computed
+        // again.
         if access == StoreAccess::Write && config.get().check().is_ok() {
             ignored.save_if_missing(&root);
         }
@@ -193,7 +194,8 @@ impl BrokerSources<'_> {
         }
     }
 
-    /// The configuration from only the assignments that all releases apply. It alone determines the store's path.
+    /// The configuration without the assignments that earlier releases ignore. The store's path is always taken from
+    /// it.
     fn baseline(&self, assignments: &[Assignment]) -> Result<BrokerConfig, ConfigError> {
         let read = assignments
             .iter()
@@ -219,8 +221,8 @@ impl BrokerSources<'_> {
         }
         if self.is_read_by_all_releases(assignment) {
             // The upgrade does not affect this assignment, so it applies, with one exception: an altered value that is
-            // already listed as ignored. That happens if `minimq`, which used to ignore altered keys, wrote the list,
-            // and `minimq node` now runs the same store.
+            // already listed as ignored. Earlier releases of `minimq` ignore altered keys, so `minimq` may have listed
+            // such a value before `minimq node` took over the store.
             return (is_altered && ignored.contains(key, value)).then_some(upgrade::REASON);
         }
         if let Some(objection) = (self.objection)(key, value) {
@@ -257,8 +259,8 @@ fn resolve<'a>(
     Config::load_given(sources, given.collect(), warnings)
 }
 
-/// Finds conflicts between altered keys and other sources, and returns each overridden assignment with a warning. These
-/// need a warning because the altered keys are in the store, where an operator who starts the broker does not look.
+/// Finds conflicts between altered keys and other sources, and returns each overridden assignment with a warning. The
+/// warning is needed because the altered keys are in the store, where an operator would not look for them.
 fn conflicts_with_altered_keys(
     assignments: &[Assignment],
 ) -> impl Iterator<Item = (RawSetting, &'static str)> {

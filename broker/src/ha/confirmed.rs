@@ -1,7 +1,7 @@
-//! Protects confirmed records. A slave normally truncates its log to match its master's. It must not drop confirmed
-//! records that way, unless an operator has accepted the loss, or replication is asynchronous and so promises nothing.
+//! Protects confirmed records. A slave normally truncates its log to match its master's. It may drop confirmed records
+//! that way only if an operator has accepted the loss, or if replication is asynchronous and so promises nothing.
 //!
-//! A master can lack confirmed records if its disk, or the Raft log that elected it, was rolled back. Its slaves then
+//! A master can lack confirmed records after a rollback of its disk or of the name servers' Raft log. Its slaves then
 //! keep their logs and notify it. The master marks its log as incomplete and restarts. After that the name servers
 //! elect another broker or, with configured roles, the master copies the records back. If the master has already
 //! confirmed other records at these offsets, the slaves wait for an operator.
@@ -46,9 +46,9 @@ impl TruncationPolicy {
             .is_some_and(|slave_epoch| generation(master_epoch) > generation(slave_epoch));
         let guarantees_replication =
             slave.uses_elections || master_role == Some(BrokerRole::SyncMaster);
-        // The policy matters only if the logs have diverged. If they have although the master's epoch is not above the
-        // slave's, the master has forgotten what it wrote in that epoch. Protect the whole log then: records may be
-        // confirmed although the slave has not learnt that yet.
+        // The policy matters only if the logs have diverged. Normally the master then has a higher epoch than the
+        // slave. If not, the master has forgotten what it wrote in its epoch. Protect the whole log in that case: some
+        // records may be confirmed without the slave knowing it yet.
         let reuses_epoch = slave
             .epoch
             .is_some_and(|slave_epoch| slave_epoch >= master_epoch);
@@ -59,8 +59,8 @@ impl TruncationPolicy {
         } else {
             slave.confirmed
         };
-        // Whether producers may have got a success for records beyond the slave's confirmed offset. `None` is a master
-        // of an earlier release, which does not send its role.
+        // Whether producers may have got a success for records beyond the slave's confirmed offset. A `master_role` of
+        // `None` means a master of an earlier release, which does not send its role.
         let unconfirmed_may_be_acknowledged = match master_role {
             Some(BrokerRole::AsyncMaster) => true,
             Some(_) => slave.master_may_continue_alone && !operator_accepted_loss,
@@ -107,14 +107,14 @@ impl Replication {
         TruncationPolicy::new(slave, master.journaling_role, master_epoch)
     }
 
-    /// On a master: handles the report that the slave at `peer` has confirmed records from offset `at` on that the
-    /// local log lacks. Restarts the broker to recover them, unless it has confirmed other records there. Blocks on
+    /// On a master: the slave at `peer` has confirmed records from offset `at` on, and says that the local log lacks
+    /// them. Restarts this broker to recover them, unless it has confirmed other records at those offsets. Blocks on
     /// disk I/O.
     pub(super) fn handle_missing_confirmed_records(&self, peer: SocketAddr, at: i64) {
         let Ok(_one_at_a_time) = self.restore_offers.restoring.try_lock() else {
             return;
         };
-        // Ignore the report if a restart is in progress, or if the offset is invalid.
+        // Ignore the slave if a restart is in progress, or if the offset is invalid.
         if self.start_again.is_cancelled() || at > self.log.end() {
             return;
         }
@@ -153,9 +153,9 @@ impl Replication {
         visible_end.max(internal::confirmed(&self.store)) > offset
     }
 
-    /// Marks the log as incomplete, and schedules its truncation at `at`. Logs are compared by their last epoch first,
-    /// so without the truncation, this master's unconfirmed records would make its log seem newer than the slave's
-    /// complete one.
+    /// Marks the log as incomplete, and schedules its truncation at `at`. Logs are compared by their last epoch first.
+    /// Without the truncation, this master's unconfirmed records would therefore make its log seem newer than the
+    /// slave's complete log.
     fn mark_log_as_lost_from(&self, at: i64) -> Result<(), CopyError> {
         let log_store = self.store.log_store();
         log_store.update_epochs(|epoch_state| epoch_state.intact = false)?;

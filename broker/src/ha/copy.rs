@@ -3,8 +3,8 @@
 //! A session has two phases:
 //!
 //! 1. Verification. The bytes that the slave requests may overlap its own log, and are then compared with it. When the
-//!    comparison has reached the slave's log end, the slave adopts the master's epochs, and the master's ACL users,
-//!    which arrive on the same connection.
+//!    comparison has reached the slave's log end, the slave takes over the master's epochs and ACL users. The users
+//!    arrive on the same connection.
 //! 2. Copying. New bytes are buffered until they form whole records, and are then appended and acknowledged. With
 //!    `SYNC_FLUSH` only the fsynced part is acknowledged, and copying goes on while an fsync runs.
 //!
@@ -164,8 +164,8 @@ impl Protocol {
         Ok(())
     }
 
-    /// Acknowledges the log up to `end`. `wants_to_delete` tells the master that this slave's retention is being held
-    /// back: it is the offset below which the slave would like to delete log files that are still needed, or 0.
+    /// Acknowledges the log up to `end`. If this slave has expired log files that are still needed, `wants_to_delete`
+    /// is the offset below which it would like to delete its log. Otherwise it is 0.
     async fn acknowledge(
         &self,
         stream: &mut LogStream,
@@ -277,8 +277,8 @@ impl<'b> CopySession<'b> {
     pub(super) async fn run(&mut self, mut stream: LogStream) -> Result<Infallible, CopyError> {
         let mut received = BytesMut::new();
         let from = self.start.from;
-        // A master also runs this loop, to get back from a slave what a power cut has removed. It then must not adopt
-        // the peer's confirmed offset as its read limit, nor mark its log as intact here.
+        // A master also runs this loop, to copy the end of its log back from a slave after a power cut. It then must
+        // not adopt the peer's confirmed offset as its read limit, nor mark its log as intact here.
         let is_slave = self.replication.config.get().is_slave();
         self.protocol.request_log(&mut stream, from).await?;
         let mut has_cleared_error = false;
@@ -292,7 +292,7 @@ impl<'b> CopySession<'b> {
                     Err(error) => break Err(error),
                 }
             };
-            // A master that replicates its ACL users sends them before any log data. Until one or the other has
+            // A master that replicates its ACL users sends them before any log data. Until users or log data have
             // arrived, the slave cannot tell whether it has to fetch the users itself, so keep reading.
             if self.users.is_undecided() {
                 decoded?;
@@ -351,8 +351,8 @@ impl<'b> CopySession<'b> {
     }
 
     /// The log offset that may be acknowledged now: the end of the log or, with `SYNC_FLUSH`, of its synced part. Sets
-    /// `pending_fsync` if more is to be synced. Waits, for at most `timeout`, only if more than `MAX_UNSYNCED_BYTES`
-    /// are unsynced.
+    /// `pending_fsync` if more is to be synced. If more than `MAX_UNSYNCED_BYTES` are unsynced, first waits up to
+    /// `timeout` for the fsync.
     async fn durable_end(&mut self, timeout: Duration) -> i64 {
         let store = &self.replication.store;
         let end = store.log().max_offset();
@@ -430,8 +430,8 @@ impl<'b> CopySession<'b> {
 
     async fn acknowledge(&mut self, stream: &mut LogStream, end: i64) -> Result<(), CopyError> {
         // Renew the lease only on the first acknowledgement after something was received. The master counts its lease
-        // from the frame being acknowledged, so a repeated acknowledgement gains it nothing. Renewing then would only
-        // delay the failover from a silent master.
+        // from the frame being acknowledged, so a repeated acknowledgement does not extend it. Renewing the lease here
+        // would only delay the failover from a silent master.
         if !std::mem::replace(&mut self.acked_since_last_read, true) {
             self.replication.role.grant_lease(self.lease);
         }
@@ -453,7 +453,7 @@ impl<'b> CopySession<'b> {
         Ok(())
     }
 
-    /// Compares the part with the slave's log as far as that goes, and keeps the rest for [`Self::append`].
+    /// Compares the chunk with the slave's log where they overlap, and keeps the rest for [`Self::append`].
     async fn compare_and_buffer(&mut self, part: LogChunk) -> Result<(), CopyError> {
         let LogChunk { at, mut bytes } = part;
         self.users.on_log_data();
@@ -470,8 +470,8 @@ impl<'b> CopySession<'b> {
         self.record_backlog(at, bytes.len() as i64);
         if bytes.is_empty() {
             self.consecutive_heartbeats += 1;
-            // An empty chunk is a heartbeat. Fail if the master sends only heartbeats although it has more log. One is
-            // tolerated, since the master may have sent it before it got the request.
+            // An empty chunk is a heartbeat. Fail if the master sends only heartbeats although it has more log. The
+            // first heartbeat is tolerated, since the master may have sent it before it got the request.
             return if self.consecutive_heartbeats > 1 && self.next_offset < self.master_end {
                 Err(CopyError::NothingSent(at))
             } else {
@@ -504,10 +504,10 @@ impl<'b> CopySession<'b> {
         Ok(())
     }
 
-    /// Records whether this slave lags behind its master. No frame carries the master's current log end, so two signs
-    /// must coincide. First, the chunk was cut by the size limit or by the end of a file, although the log may happen
-    /// to end just there. Second, the confirmed offset lies beyond the chunk, which alone proves nothing either, since
-    /// it is `i64::MAX` if the master sets no limit.
+    /// Records whether this slave lags behind its master. No frame carries the master's current log end, so the slave
+    /// infers it from two signs, and needs both:
+    /// - The chunk has the maximum size, or ends a file. But the log may happen to end just there.
+    /// - The confirmed offset lies beyond the chunk. But that is always so if the master sets no limit (`i64::MAX`).
     fn record_backlog(&self, at: i64, len: i64) {
         if let Protocol::Frames { confirmed, .. } = self.protocol {
             let ends_file = len > 0 && (at + len) % self.replication.store.log().file_size() == 0;
@@ -550,8 +550,8 @@ impl<'b> CopySession<'b> {
                     appended => return appended,
                 },
             };
-            // Append the intact records before the fault. Once the fault comes first, find out how far the damage
-            // extends.
+            // Append the intact records before the fault. If the buffer starts with the fault, find out how far the
+            // damage extends.
             match internal::intact_len(&self.unappended, at.get(), log.file_size()) {
                 0 => self.damaged_range = Some(self.damaged_range_at(at.get(), fault).await?),
                 intact_len => {

@@ -34,8 +34,8 @@ use super::{
     CHUNK_LEN, RENEWALS_PER_LEASE, Replication, exchange, plain, port, read_log, read_log_or_zeros,
 };
 
-/// Interval of heartbeats while the slave waits for a higher confirmed offset: its consumers get a message at most this
-/// much later than those of the master.
+/// Interval of heartbeats while the slave waits for a higher confirmed offset: a message becomes visible on the slave
+/// at most this much later than on the master.
 const CONFIRM_INTERVAL: Duration = Duration::from_millis(50);
 const LEAVE_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(200);
@@ -91,8 +91,8 @@ impl Replication {
                 never = self.accept_slaves(&listener, tls) => match never {},
                 request = port::wait_for_release_request(&self, port) => request,
             };
-            // Another broker on this machine has asked for this port, to serve its clients. Close the listener, and
-            // then that broker's request, which tells it that the port is free.
+            // Another broker on this machine has asked for this port, to serve its clients. Close the listener first:
+            // closing `request` tells that broker that the port is free.
             drop(listener);
             drop(request);
             self.report_no_slave_port(port::released_message(port));
@@ -191,7 +191,7 @@ impl Replication {
         let mut offsets = OffsetDecoder::default();
         // The first offset identifies the protocol: a mini-MQ slave sends −1 and continues with frames. If this master
         // is slow to answer, the slave takes it for a RocketMQ master, and sends a real offset too. `next_offset`
-        // returns only the latest offset received, so limit it to the first 8 bytes.
+        // returns only the latest offset received, so let it read only the first 8 bytes.
         let first = (&mut reader).take(size_of::<i64>() as u64);
         let requested = self.next_offset(first, &mut offsets).await?;
         let mut frames = (requested == -1).then(FrameReader::for_slave_frames);
@@ -345,9 +345,9 @@ impl Replication {
                     return Err(BadOffset::Deleted { requested, first }.into());
                 };
                 // Changes of ACL users travel on this connection, outside the log. Such a change counts as replicated
-                // once the slave acknowledges a record that was appended after it, so it must be sent before that
-                // record. Look for changes only after reading the bytes: otherwise a change and a later record could
-                // both slip in between.
+                // once the slave acknowledges a record that was appended after it, so the change must be sent before
+                // that record. Look for changes only after reading the bytes: otherwise a change and a later record
+                // could both slip in between.
                 users.send_if_changed(&mut writer).await?;
                 let end = at + bytes.len() as i64;
                 // Record the offset before the write, since the acknowledgement may arrive before the write returns.

@@ -2,8 +2,8 @@
 //! truncates the local commit log where it diverges from the master's.
 //!
 //! The logs diverge when a master lost its last messages in a crash, and then wrote new ones at their offsets. With a
-//! mini-MQ master, the slave finds that offset by comparing the epochs of both logs. A RocketMQ master has no epochs;
-//! so before a slave appends anything, it also requests the end of what it already has, and compares the bytes.
+//! mini-MQ master, the slave finds that offset by comparing the epochs of both logs. A RocketMQ master has no epochs.
+//! So before a slave appends anything, it also requests the last part of its own log again, and compares the bytes.
 //!
 //! Truncating takes a restart of the broker. If the master's log begins after the end of this one, the broker restarts
 //! with an empty log.
@@ -84,8 +84,8 @@ impl Replication {
         if policy.forbids_truncation_at(truncate_at) {
             return Err(LogMismatch::LacksConfirmed(truncate_at).into());
         }
-        // The master may also lack the changes of ACL users from this offset on. If there are any, mark the local
-        // users, so that they are quarantined before the master's replace them.
+        // The master may also lack the changes of ACL users from this offset on. If there are such changes, mark the
+        // local users, so that they are quarantined before the master's users replace them.
         if let Some(users) = &self.users {
             users.mark_unconfirmed_from(at);
         }
@@ -130,8 +130,7 @@ impl Replication {
     }
 
     /// Called before a slave stops: notifies the master, and keeps acknowledging until sends no longer wait for this
-    /// slave. `supports_leave` is true only during a connection to a master that supports this. So the wait ends with
-    /// that connection, or at once if there is none.
+    /// slave. The wait ends with the connection, or at once if no connected master supports `Frame::Leave`.
     pub(crate) async fn leave_master(&self) {
         self.master.leaving.cancel();
         let mut is_connected = self.master.supports_leave.subscribe();
@@ -155,7 +154,7 @@ impl Replication {
         follower.run().await
     }
 
-    /// Waits until a name server knows the addresses.
+    /// Waits until a name server knows the master's addresses.
     pub(super) async fn wait_for_master_addresses(&self) -> MasterAddresses {
         let mut address_watch = self.master.watch_addresses();
         // A master that starts together with its slave registers a moment later.
@@ -175,8 +174,8 @@ impl Replication {
     }
 }
 
-/// While it lives, sets `supports_leave` if the connected master lets a stopping slave leave the in-sync set
-/// gracefully. Masters that write a journal do.
+/// While this guard lives, `supports_leave` says whether the connected master lets a stopping slave leave the in-sync
+/// set gracefully. Every master that writes a journal does.
 struct GracefulLeaveGuard<'b>(&'b Replication);
 
 impl<'b> GracefulLeaveGuard<'b> {
@@ -231,7 +230,7 @@ impl Follower<'_> {
                 }
             };
             // This attempt never reached the master, so mark the master as unreachable. A connection that worked and
-            // then broke does not count: that mark could make a lagging slave report itself as ready while it
+            // then broke does not count, because the mark could make a lagging slave report itself as ready while it
             // reconnects.
             if !std::mem::take(&mut self.has_connected) {
                 self.replication.master.progress.record_master_unreachable();
@@ -293,8 +292,8 @@ impl Follower<'_> {
         }
     }
 
-    /// Whether the master may be just taking over: always with elections, and otherwise shortly after a command has
-    /// made this broker a slave.
+    /// Whether the master may still be taking up its role. With elections that is always possible, and otherwise only
+    /// shortly after a command has made this broker a slave.
     fn may_be_failing_over(&self) -> bool {
         self.replication.role.uses_elections()
             || self.started.elapsed() < ELECTION_GRACE
@@ -335,7 +334,7 @@ impl Follower<'_> {
             .map_err(|_| CopyError::ConnectTimeout)?;
         let mut stream = stream.map_err(ConnectionError::from)?;
         // Only a snapshot can make up for a gap in the journal, and the handshake requests one if there are gaps. A gap
-        // found later ends the connection, so that the next handshake requests one.
+        // found later ends the connection, to force another handshake.
         let new_gap = next_gap(self.replication.log.journal.watch_gap());
         let joined = self.replication.join(&mut stream).await;
         if matches!(joined, Err(JoinError::MasterRestores)) {
@@ -361,8 +360,8 @@ impl Follower<'_> {
                 }
                 lost_from = match start {
                     Err(LogMismatch::Lost(at)) => Some(at),
-                    // The master's log ends before this slave's begins, so it cannot copy the records back. Report the
-                    // loss only if another member can be elected instead.
+                    // The master's log ends before this slave's begins, so the master cannot copy the records back.
+                    // Report the loss only if another member can be elected instead.
                     Err(LogMismatch::Emptied { .. }) if self.replication.role.uses_elections() => {
                         range::common_prefix_end(local_range, &epochs, master_log)
                     }
@@ -393,8 +392,9 @@ impl Follower<'_> {
             sent.map_err(ConnectionError::from)?;
         }
         let start = start?;
-        // Broker 0 stands in the routes under its master's configured id. A last registration of that broker as a slave
-        // may have displaced it there, and a name server of an earlier release does not undo that.
+        // The slave with the configured id 0 appears in the routes under its master's configured id. That master's last
+        // registration as a slave may have overwritten the entry, and a name server of an earlier release does not
+        // restore it. So register again.
         if self.replication.role.uses_elections() && self.replication.identity.id == MASTER_ID {
             self.replication.registration.changed();
         }
@@ -415,8 +415,8 @@ impl Follower<'_> {
         if copy.is_log_verified() {
             self.compare_len = range::INITIAL_COMPARE_LEN;
         } else if matches!(ended, CopyError::Closed) {
-            // The master closed the connection before the comparison was done. It may have refused the start offset for
-            // lying beyond where its log ended at its startup, so start further back next time.
+            // The master closed the connection before the comparison was done. It may have refused the start offset,
+            // because its log was shorter than that when it started. So start further back next time.
             self.compare_len = self.compare_len.saturating_mul(16);
         }
         Err(ended)

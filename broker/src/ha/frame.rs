@@ -32,7 +32,7 @@
 //! | 10 [`UsersPart`] | master | revision | hash of the last change | 1: the last part | a part of `users.json` |
 //! | 11 [`Frame::LacksConfirmed`] | slave | offset at which the logs diverge | | | |
 //!
-//! Older brokers send 0 for the fields that they do not know, and ignore them:
+//! Older brokers ignore the fields that they do not know, and send 0 in them:
 //!
 //! | up to release | unknown fields | unknown frames |
 //! |---|---|---|
@@ -101,6 +101,7 @@ pub(super) struct Join {
     pub(super) log_file_size: Option<i64>,
 }
 
+/// The master's description of its log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct MasterLog {
     pub(super) first: i64,
@@ -163,8 +164,8 @@ pub(super) enum Frame {
     /// The slave has the log up to `end`. `time` is that of the last [`Data`].
     Ack {
         end: i64,
-        /// The offset below which the slave would delete its expired log files, if they did not still hold an
-        /// undelivered delayed message, an open transaction or the snapshot. 0 if no file is held back.
+        /// The offset below which the slave's log files have expired. It keeps them because they still hold an
+        /// undelivered delayed message, an open transaction or the snapshot. 0 if it keeps no expired file.
         wants_to_delete: i64,
         time: i64,
     },
@@ -399,7 +400,8 @@ fn get_text(bytes: &mut &[u8]) -> Option<String> {
     String::from_utf8(text.to_vec()).ok()
 }
 
-/// Whether a log can have these epochs: their numbers rise, their offsets do not fall, and a store keeps so many.
+/// Whether a log can have these epochs: their numbers rise, their offsets do not fall, and there are no more than a
+/// store keeps.
 pub(crate) fn is_epoch_history(epochs: &[Epoch]) -> bool {
     epochs.len() <= MOST_EPOCHS
         && epochs.is_sorted_by(|earlier, later| {

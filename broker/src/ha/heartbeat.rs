@@ -1,5 +1,6 @@
-//! Heartbeats to the name servers that elect the master (`enableControllerMode`). Each carries the state of this
-//! broker's log and, from a master, a *proposal*: the members that it wants in the in-sync set.
+//! Sends reports, here called heartbeats, to the name servers that elect the master (`enableControllerMode`). Each
+//! carries the state of this broker's log and, from a master, a *proposal*: the members that it wants in the in-sync
+//! set.
 //!
 //! The answers have the state that the name servers have committed: who is master in which epoch, and who is in sync.
 //! They become events of the state machine that sets this broker's role.
@@ -73,7 +74,8 @@ struct LoggedProblems {
 }
 
 impl LoggedProblems {
-    /// Logs clock skew once for each name server. `server_ms` is its time; `asked` and `answered` are local times.
+    /// Logs clock skew once for each name server. `server_ms` is the server's time; `asked` and `answered` are local
+    /// times.
     fn compare_clocks(&mut self, server: &str, server_ms: i64, (asked, answered): (i64, i64)) {
         // The server read its clock between request and answer. Take the closest local time in that span, so that
         // latency does not count as skew.
@@ -117,8 +119,8 @@ impl Replication {
         let mut logged = LoggedProblems::default();
         self.update_election_problem(&mut logged);
         let mut calls = FuturesUnordered::new();
-        // The name servers that have not answered their last heartbeat. They are skipped, so that a vanished one does
-        // not delay the heartbeats to the others.
+        // The name servers that have not answered their last heartbeat. They are skipped, so that a vanished server
+        // does not delay the heartbeats to the others.
         let mut in_flight = BTreeSet::new();
         let mut last_sent = None::<Instant>;
         let heartbeat_loop = async {

@@ -1,9 +1,9 @@
 //! The replication handshake between a mini-MQ slave (`join`) and its master (`admit`):
 //!
 //! 1. The slave sends the offset −1, and the master answers with a `Greeting`, which has a random challenge.
-//! 2. The slave sends `Join`, which says who it is. If it has an account, it signs that and the challenge.
-//! 3. The master describes its commit log in `MasterLog`, and `join` returns. Instead the master may send `Refuse`, or
-//!    `Restore` if it must first copy the end of its log back from a slave after a power cut.
+//! 2. The slave sends `Join`, which says who it is. If it has an account, it signs this frame and the challenge.
+//! 3. The master describes its commit log in `MasterLog`, and `join` returns. The master may instead send `Refuse`. Or
+//!    it sends `Restore`, if it must first copy the end of its log back from a slave after a power cut.
 //! 4. The caller of `join` compares the logs, and requests an offset with `StartAt`. The master registers the slave.
 
 use std::hash::{BuildHasher, Hasher, RandomState};
@@ -26,7 +26,7 @@ use super::slave_access::{SlaveAccount, may_replicate};
 use super::{Replication, blocking};
 
 /// How long a slave waits for the master's greeting. A mini-MQ master sends it at once, and a RocketMQ 4.9.8 master
-/// never does, so after this time the slave assumes the latter.
+/// never does, so after this time the slave assumes a RocketMQ master.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, thiserror::Error)]
@@ -201,8 +201,8 @@ impl Replication {
     }
 
     /// Refuses a slave that has followed a newer master. With elections, any higher epoch shows that. With configured
-    /// roles, a master's epoch also rises at each restart, and a promotion makes it jump, so `is_outdated_by` looks
-    /// only for such a jump.
+    /// roles, a master's epoch also rises at each restart. Only a promotion makes it jump to a new generation, so
+    /// `is_outdated_by` looks for such a jump.
     fn refuse_if_outdated(
         &self,
         join: &Join,
@@ -233,8 +233,8 @@ impl Replication {
 
     /// After a power cut, this master must first copy the end of its log back from a slave; `MasterRestores` tells the
     /// caller to do that. Normally any slave will do. But with `minInSyncReplicas` above 1, the master could not accept
-    /// messages alone anyway. It then waits for a slave that was last in sync, if it knows of one, and refuses the
-    /// others.
+    /// messages alone anyway. If it knows which slaves were last in sync, it then waits for one of them, and refuses
+    /// the others.
     fn restore_or_refuse(&self, join: &Join, epoch_state: &EpochsContent) -> JoinError {
         let is_joining_slave = |member: &Member| member.store_id == join.member.store_id;
         let restores_from_any_slave =

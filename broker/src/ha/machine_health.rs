@@ -73,8 +73,8 @@ impl Replication {
         sync_monitor(&self.store).times(boot_time())
     }
 
-    /// An *isolated* master needs a slave, and holds a lease from none. The fsync times are included only with
-    /// `SYNC_FLUSH`, where sends wait for them.
+    /// A master is *isolated* if it needs a slave, but no slave has granted it a lease. The fsync times are included
+    /// only with `SYNC_FLUSH`, where sends wait for them.
     pub(super) fn health_sample(&self) -> HealthSample {
         // Discard the fsync times of a slave that is catching up: its fsyncs are slow because they are large.
         if self.lag_problem().is_some() {
@@ -154,8 +154,8 @@ impl Replication {
             return;
         }
         // If masters are elected, a hung disk must make the store refuse writes, so that producers look for the new
-        // master. With `ASYNC_FLUSH` it must too, because sends do not wait for the disk. In the remaining case,
-        // producers already get a flush timeout.
+        // master. The same goes for `ASYNC_FLUSH`, where sends do not wait for the disk. With configured roles and
+        // `SYNC_FLUSH`, producers already get a flush timeout.
         let needs_refusal = self.role.uses_elections() || !self.store.log_store().is_sync_flush();
         let refuses = fault == Some(MachineFault::HungDisk) && needs_refusal;
         let refusal = refuses.then(|| Refusal {

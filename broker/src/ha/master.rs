@@ -36,7 +36,7 @@ pub struct Master {
     is_unreachable: watch::Sender<bool>,
     /// When `is_unreachable` last became true, on the [`boot_time`] clock.
     unreachable_since: Mutex<Duration>,
-    /// The address of the last master, if it checks the permissions of clients whose requests are forwarded.
+    /// The address of the last master, if that master checks the client's permissions on forwarded requests.
     pub(super) authorizing_master: Mutex<Option<String>>,
     /// Held while appending to the log and while deleting queues, so that no message arrives during a deletion.
     pub(super) append_lock: tokio::sync::Mutex<()>,
@@ -139,7 +139,7 @@ impl Master {
 
     fn update_reachability(&self) {
         self.is_unreachable.send_modify(|is_unreachable| {
-            // Refresh the time on every call while the master is reachable. During an outage it then stays at the
+            // Refresh the time on every call while the master is reachable. During an outage the time then stays at the
             // outage's start.
             if !*is_unreachable {
                 *self.unreachable_since.lock() = boot_time();
@@ -164,7 +164,7 @@ impl Master {
     }
 
     /// Whether the master runs an earlier release, which does not check the client's permissions on forwarded requests.
-    /// False until this broker has replicated from a master, which `has_journal` shows.
+    /// False until this broker has replicated from a master (`has_journal` is `None` until then).
     pub(crate) fn skips_forwarded_permission_checks(&self) -> bool {
         self.has_journal.borrow().is_some() && self.authorizing_master.lock().is_none()
     }
@@ -183,8 +183,8 @@ impl Master {
         self.connection.borrow().clone()?.err()
     }
 
-    /// The health problem of a slave that is not replicating, including during its first attempt. An unreachable master
-    /// only degrades the slave, which may still serve consumers.
+    /// The health problem of a slave that is not replicating, including during its first attempt. If the master is
+    /// unreachable, the slave counts only as degraded, because it can still serve consumers.
     pub(crate) fn replication_problem(&self) -> Option<Problem> {
         let (impact, reason) = match self.connection.borrow().clone() {
             Some(Ok(())) => return None,

@@ -37,6 +37,7 @@ impl OffsetDecoder {
     }
 }
 
+/// The master's log, as far as it decides whether a RocketMQ slave's offset is accepted.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct LogState {
     /// Offset of the first byte that is not deleted.
@@ -87,8 +88,8 @@ pub(super) fn start_offset(requested: i64, log: LogState) -> Result<i64, BadOffs
         _ if requested < 0 => Err(BadOffset::Negative(requested)),
         _ if requested > end => Err(BadOffset::Beyond { requested, end }),
         _ if requested < first => Err(BadOffset::Deleted { requested, first }),
-        // The slave has bytes that this broker neither had at its start nor has sent since, so they may be messages
-        // that this broker lost in a crash. Offset 1 is always accepted: an empty mini-MQ slave requests it to get the
+        // This broker did not have the slave's last bytes at its start, and has not sent them since. So they may be
+        // messages that it lost in a crash. Offset 1 is always accepted: an empty mini-MQ slave requests it to get the
         // whole log, whose first byte is always 0.
         _ if requested > end_at_start.max(sent_before).max(1) => Err(BadOffset::MayHaveDiverged {
             requested,
@@ -128,9 +129,9 @@ impl BlockDecoder {
             if received.len() < HEAD_LEN {
                 return Ok(None);
             }
-            // A mini-MQ master opens with a `Greeting`. If that was too slow, this slave has fallen back to RocketMQ's
-            // protocol. Reject the greeting here: it would parse as a block head, and an empty slave would accept its
-            // bogus offset.
+            // A mini-MQ master opens with a `Greeting`. If the greeting came too late, this slave has fallen back to
+            // RocketMQ's protocol. Reject the greeting here: it would parse as a block head, and an empty slave would
+            // accept its bogus offset.
             if received.starts_with(&Greeting::MAGIC) {
                 return Err(BadBlock::LateGreeting);
             }

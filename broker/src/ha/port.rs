@@ -20,7 +20,7 @@ use super::Replication;
 
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// If `listenPort` is 0 (any free port), so is the HA port.
+/// If `listenPort` is 0 (any free port), the HA port is 0 too.
 pub(crate) fn ha_port_for(config: &BrokerConfig, port: u16) -> u16 {
     if config.server.listen_port == 0 {
         0
@@ -68,8 +68,8 @@ pub(crate) async fn request_release(addr: SocketAddr) {
     }
 }
 
-/// Waits until another broker requests this port while no slave has used it. The caller must close the port and then
-/// drop the returned stream, which tells the other broker to go ahead.
+/// Waits until another broker requests this port. Requests are refused once a slave has used it. The caller must close
+/// the port and then drop the returned stream, which tells the other broker to go ahead.
 pub(super) async fn wait_for_release_request(ha: &Replication, port: u16) -> UnixStream {
     let listen = || {
         let listener = unix::UnixListener::bind_addr(&release_socket(port)?)?;

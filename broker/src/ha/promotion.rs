@@ -33,7 +33,8 @@ pub(crate) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 /// step down.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(15);
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
-/// How long a starting master that finds another master waits for the request to follow it.
+/// A master may find at its start that another broker is master. It waits this long for that broker's request to become
+/// a slave.
 const FOLLOW_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) struct PromotionOutcome {
@@ -141,7 +142,8 @@ impl Replication {
         Ok(())
     }
 
-    /// The old master's address for clients. `None` if it is this broker's own, or if it is unknown and `force` is set.
+    /// The old master's address for clients. `None` if the address is this broker's own, or if it is unknown and
+    /// `force` is set.
     fn find_old_master(&self, force: bool) -> Result<Option<String>, Refusal> {
         let old_master = self.master.places().map(|addresses| addresses.clients);
         let old_master = old_master.or_else(|| self.role.files.last_master());
@@ -155,8 +157,8 @@ impl Replication {
             .filter(|address| *address != self.identity.address_in_routes(&self.config.get())))
     }
 
-    /// Returns whether the old master has handed over. Fails if going on without that may lose messages, unless `force`
-    /// is set.
+    /// Returns whether the old master has handed over. Fails if a promotion without a handover may lose messages,
+    /// unless `force` is set.
     async fn take_over_if_reachable(
         self: &Arc<Self>,
         old_master: Option<&str>,
@@ -228,7 +230,7 @@ impl Replication {
                 .and_then(|epoch| epoch.parse().ok())
                 .unwrap_or(0),
             log_end: table.get("commitLogMaxOffset")?.parse().ok()?,
-            // RocketMQ 4.9.8 does not report this field; assume that it is the master.
+            // RocketMQ 4.9.8 does not report this field; assume that such a broker is the master.
             is_master: table.get("brokerActive").is_none_or(|is| is == "true"),
         })
     }
@@ -266,8 +268,8 @@ impl Replication {
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        // If the master does not replicate metadata through the log, copy its latest consumer offsets, so that groups
-        // do not get messages twice.
+        // If the master does not replicate metadata through the log, copy the master's latest consumer offsets, so that
+        // groups do not get messages twice.
         if !self.master.writes_journal()
             && let Err(error) = self.copy_tables_once().await
         {

@@ -1,13 +1,13 @@
-//! Pure functions with which a slave decides from which offset it copies its master's commit log, and whether its own
-//! log is a prefix of the master's. On each connection:
+//! Decides, without I/O, from which offset a slave copies its master's commit log, and whether the slave's log is a
+//! prefix of the master's. On each connection:
 //!
 //! 1. `CopyStart::by_range` or `by_epochs` chooses a start before the end of the slave's log, so that the master
 //!    resends bytes that the slave already has. `by_epochs` also compares epochs, which only a mini-MQ master reports.
 //! 2. `CopyStart::compare` checks the resent bytes against the slave's. If all are equal, the slave appends what
 //!    follows.
-//! 3. If they differ, the slave needs the *first* offset of difference, to truncate its log there. A difference near
-//!    the start of the compared range may not be the first, so the result is `CompareMore`, and the slave tries again
-//!    with a larger `compare_len`.
+//! 3. If they differ, the slave needs the *first* offset at which the logs differ, to truncate its log there. A
+//!    difference near the start of the compared range may not be the first, so the result is `CompareMore`, and the
+//!    slave tries again with a larger `compare_len`.
 
 use minimq_store::{CommitLog, Epoch, MOST_EPOCHS, PhysicalOffset, common_point};
 
@@ -124,14 +124,15 @@ pub(super) fn share_an_epoch(epochs: &[Epoch], master: &MasterLog) -> bool {
     epochs.iter().any(|epoch| master.epochs.contains(epoch))
 }
 
+/// Where a slave starts to copy on one connection, and how it judges a difference from its master's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct CopyStart {
     /// The slave's log when it connected.
     pub(super) local: LogBounds,
     /// The first offset to request. 0 lets the master choose.
     pub(super) from: i64,
-    /// A difference counts as the first one between the logs if at least this many equal bytes lie between `from` and
-    /// it.
+    /// A difference counts as the first one between the logs only if at least this many equal bytes precede it, counted
+    /// from `from`.
     min_match_len: i64,
     /// Whether the epochs show that the slave's log is a copy of the master's.
     is_same_log: bool,
@@ -155,7 +156,7 @@ impl CopyStart {
         compare_len: i64,
     ) -> Result<Self, LogMismatch> {
         let from = first_offset_to_request(local, master, compare_len)?;
-        // The master's log starts with a record header (`HEAD_LEN` bytes), which identifies its record, so one equal
+        // The master's log starts with a record header (`HEAD_LEN` bytes) that identifies the record, so one equal
         // header is proof enough there. Elsewhere the range may start inside a message body, and bodies in unrelated
         // logs can be equal, so a longer match is required.
         let min_match_len = if from == master.first {
@@ -180,10 +181,10 @@ impl CopyStart {
     ) -> Result<Self, LogMismatch> {
         let first = master.first;
         let end = master.end;
-        // The slave's log ends where the master's begins, or earlier, so there are no bytes to compare. The slave has
-        // either been offline for long or holds the log of an unrelated master, and having no epoch in common shows the
-        // latter. But a master keeps only its last `MOST_EPOCHS` epochs, so if its list is full, it may have dropped
-        // the common one.
+        // The slave's log ends where the master's begins, or earlier, so there are no bytes to compare. Either the
+        // slave has been offline for long, or its log comes from an unrelated master. The logs are unrelated if they
+        // have no epoch in common. But a master keeps only its last `MOST_EPOCHS` epochs, so if its list is full, it
+        // may have dropped the common epoch.
         let epochs_are_conclusive = !epochs.is_empty() && master.epochs.len() < MOST_EPOCHS;
         if !local.is_empty()
             && local.end <= first

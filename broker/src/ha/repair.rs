@@ -1,8 +1,9 @@
 //! A background task that repairs damaged parts of the commit log with copies from the other members of the set.
 //!
-//! A reader that meets an invalid record only reports its offset. Each round verifies those reports, and the store
-//! lists the confirmed parts in `damage()`, together with those that recovery found at startup. For each part that is
-//! still *undecided*, the round looks for an intact copy. Readers skip a part that it gives up.
+//! A reader that meets an invalid record only reports its offset. Each round of the task verifies those reports. The
+//! store lists the parts that really are damaged in `damage()`, together with those that recovery found at startup. A
+//! part is *undecided* until it is repaired or given up, and each round looks for an intact copy of it. Readers skip a
+//! part that is given up.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,9 +45,9 @@ impl Replication {
         self.stopping.run_until_cancelled(rounds).await;
     }
 
-    /// Called on a master when a slave connects. A slave checks the records that it receives, and after a damaged one
-    /// reconnects at an offset a little before it. So the master verifies its log from the slave's start offset `from`
-    /// on, and waits briefly for any repair, in order not to send the same damaged record again.
+    /// Called on a master when a slave connects. A slave checks the records that it receives, and if one is damaged,
+    /// reconnects and starts a little before that record. So the master verifies its log from the slave's start offset
+    /// `from` on, and waits briefly for any repair, in order not to send the same damaged record again.
     pub(super) async fn repair_for_slave(&self, from: i64) {
         // Recent bytes are sent from memory, so damage on the disk cannot affect them.
         if self.store.log().is_hot(PhysicalOffset(from)) {

@@ -28,7 +28,7 @@ pub(crate) const MAX_REPAIR_LEN: i64 = 64 << 20;
 /// Length of the prefix of a record that contains its offset, checksum and timestamps.
 pub(super) const HEAD_LEN: i64 = 64;
 /// To verify that a member has the same log, the records at these distances after a damaged part are compared. Several
-/// are tried, because near records may be damaged in the member's log too, and far records may be missing.
+/// are tried, because the member's log may be damaged near the part too, and may end before the distant records.
 const PROBE_DISTANCES: [i64; 4] = [0, 1, 8 << 10, 1 << 20];
 
 pub(crate) enum RepairAction {
@@ -89,8 +89,8 @@ async fn elected_members(config: &BrokerConfig, peers: &dyn Peers) -> Option<Vec
     answers.into_iter().find_map(Result::ok)
 }
 
-/// For a set with configured roles: the addresses in the routes, or `None` if a member that matters is missing. A slave
-/// needs its master to be listed; a master needs all slaves that were in sync.
+/// For a set with configured roles: the addresses in the routes, or `None` if the routes are incomplete. For a slave
+/// they must list its master, and for a master all slaves that were in sync.
 fn configured_members(
     config: &BrokerConfig,
     store: &Store,
@@ -103,7 +103,7 @@ fn configured_members(
         routes.remove(&MASTER_ID);
         let in_sync = store.log_store().epochs()?.in_sync;
         // The saved in-sync list may name a former master by its old id 0. Its new id is unknown, so only the number of
-        // routes can show that it is back.
+        // routes can show that this member is back.
         let is_listed = |id: i64| id == MASTER_ID || routes.contains_key(&id);
         routes.len() >= in_sync.len().max(1)
             && in_sync.iter().all(|member| is_listed(member.broker_id))
@@ -190,8 +190,8 @@ impl<'a> RepairSources<'a> {
         {
             return RepairAction::Wait(awaiting_repair_message(&damaged_range));
         }
-        // No member has a copy. Keep waiting only for a part found at run time (`Waiting`) that fails with an I/O
-        // error, since the disk may recover.
+        // No member has a copy. Keep waiting only if the part was found at run time (`Waiting`) and reading it gives an
+        // I/O error, since the disk may recover.
         match may_block(|| read_local(self.store, first_chunk(&damaged_range))) {
             Err(error) if part.state == DamageState::Waiting => RepairAction::Wait(format!(
                 "the log cannot be read from offset {} to {} ({error}), and no other broker has a copy. Check the \
@@ -274,8 +274,7 @@ impl<'a> RepairSources<'a> {
         }))
     }
 
-    /// The offset below which `part` is safe to copy from a member, because its log has not diverged from the local
-    /// one.
+    /// The offset up to which the member's log has not diverged from the local one. `part` is safe to copy below it.
     async fn common_end(
         &self,
         address: &str,
@@ -296,7 +295,7 @@ impl<'a> RepairSources<'a> {
                 return Ok(part.end);
             }
         }
-        // The logs may diverge within the part, where only their epochs can show it. The local epochs say nothing about
+        // The logs may diverge within the part, where only their epochs can show it. The local epochs do not cover
         // records beyond the local end.
         if part.end <= local_end.get() {
             let remote_log = (&remote.epochs[..], PhysicalOffset(remote.range.end));
@@ -304,8 +303,8 @@ impl<'a> RepairSources<'a> {
                 return Ok(point.get());
             }
         }
-        // As a last resort, compare the bytes before a tail, the part's own head, and then its rest: one of them may be
-        // undamaged locally.
+        // As a last resort, compare three ranges, since one of them may be undamaged locally: the bytes before the part
+        // (if it ends the log), its head, and its rest.
         let before = is_tail.then(|| part.start - HEAD_LEN..part.start);
         let head = head_at(part.start);
         let rest = head.end..part.end.min(part.start + LONGEST_LOG_READ);

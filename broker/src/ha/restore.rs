@@ -28,8 +28,9 @@ use super::frame::{Data, Frame, MasterLog};
 use super::range::{CopyStart, INITIAL_COMPARE_LEN, LogBounds};
 use super::{CHUNK_LEN, Replication, blocking, read_log};
 
-/// How long the master waits for further offers after the first, whose slave may have lost power too. Slaves try to
-/// connect once a second. This must be shorter than [`TIMEOUT`], after which a slave gives up on its offer.
+/// How long the master waits for further offers after the first one, because the first slave may have lost power too.
+/// Slaves try to connect once a second. This must be shorter than [`TIMEOUT`], after which a slave gives up on its
+/// offer.
 const OFFER_WINDOW: Duration = Duration::from_secs(3);
 
 /// How long a master that may work alone waits for the first slave. A slave asks the name servers for its master every
@@ -39,7 +40,8 @@ const FIRST_OFFER_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub(crate) struct RestoreOffers {
     best: Mutex<Option<(MasterLog, LogStream)>>,
-    /// Held by the task that collects offers and then copies, or that prepares a restart in order to restore.
+    /// Held by the task that collects offers and then copies. Also held while a restart is prepared in order to
+    /// restore.
     pub(super) restoring: tokio::sync::Mutex<()>,
     awaited_since: OnceLock<Instant>,
 }
@@ -90,7 +92,7 @@ impl Replication {
         log_store.note_intact()?;
         let mut members = self.slaves.in_sync_members();
         members.sort_by_key(|member| member.broker_id);
-        // A master without slaves acknowledges nothing, so the last saved set still has everything.
+        // A master without slaves acknowledges nothing, so the last saved set still has all acknowledged messages.
         if members.is_empty()
             || log_store
                 .epochs()

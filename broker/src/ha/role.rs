@@ -1,6 +1,6 @@
-//! The state machine that decides whether this broker is master or slave, both for roles from the configuration and for
-//! roles that the name servers elect. It performs no I/O and reads no clock: it takes an `Event` and returns the
-//! `Action`s that the caller has to execute.
+//! The state machine that decides whether this broker is master or slave, both with configured roles and with
+//! elections. It performs no I/O and reads no clock: it takes an `Event` and returns the `Action`s that the caller has
+//! to execute.
 //!
 //! ```text
 //!              elected                    lease over
@@ -12,20 +12,20 @@
 //!
 //! The usual sequences of events are:
 //!
-//! * Failover with elections: `Committed` names this slave as master. It stops replicating, notifies the old master
-//!   (which gets `Replaced`), and leads at the first `Tick` after the lease has ended.
+//! * Failover with elections: `Committed` names this slave as master. The slave stops replicating, notifies the old
+//!   master (which gets `Replaced`), and leads at the first `Tick` after the lease has ended.
 //! * Planned handover with elections: `StepDown` blocks the master's writes. At `Drained` it becomes a slave, and the
 //!   name servers elect again.
 //! * Handover with configured roles (`mqadmin electMaster`): the master gets `Pause`, and the slave catches up. Then
-//!   the master gets `Yield`, and the slave `Promote`. If `Resume` or the end of the pause comes first, the master
+//!   the master gets `Yield`, and the slave gets `Promote`. If `Resume` or the end of the pause comes first, the master
 //!   continues.
 //!
 //! With elections, two rules keep an old and a new master from acknowledging messages at the same time. Neither
 //! involves the name servers:
 //!
 //! * The old master needs the acknowledgements of all in-sync brokers, and the new master was one of them.
-//! * A slave does not become master before its lease ends, and a master refuses messages when one of its leases is
-//!   about to expire.
+//! * A slave does not become master before the lease that it has granted ends, and a master refuses messages when one
+//!   of its leases is about to expire.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -39,7 +39,7 @@ use super::role_files::AssignedRole;
 /// A master that has stepped down asks not to be elected for this long, unless another one is elected sooner.
 const REELECTION_BACKOFF: Duration = Duration::from_secs(2);
 
-/// The state of a set that the name servers have committed through Raft.
+/// The master and the in-sync set, as the name servers have committed them through Raft.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CommittedSetState {
     pub(super) epoch: i64,
@@ -73,7 +73,7 @@ pub(crate) enum Event {
     /// A name server has sent the committed state. The caller must first persist the epoch that `unsaved_epoch`
     /// returns.
     Committed(CommittedSetState),
-    /// The master of this epoch is to hand over, because a name server asks for it or because it stops.
+    /// The master of this epoch is to hand over, because a name server asks for it or because the master stops.
     StepDown {
         epoch: i64,
     },
@@ -144,7 +144,8 @@ pub(super) struct RoleMachine {
     id: i64,
     uses_elections: bool,
     phase: Phase,
-    /// The election that gave this broker its role: the epoch, or with configured roles the timestamp. 0: none.
+    /// Identifies the election that gave this broker its role: by its epoch, or with configured roles by the time of
+    /// the promotion. 0: none.
     term: i64,
     /// The newest epoch that this broker has seen, including before its last restart.
     newest_epoch: i64,
@@ -189,8 +190,8 @@ impl RoleMachine {
         Self {
             uses_elections: true,
             newest_epoch,
-            // Assume that a full lease was granted right before the last stop. A store that has seen no epoch has never
-            // acknowledged anything, and so granted none.
+            // Assume that a full lease was granted right before the last stop. A broker that has seen no epoch has
+            // never acknowledged anything, and so has granted no lease.
             lease_ends: (newest_epoch > 0).then_some(now + lease),
             ..Self::configured(id, false, 0)
         }
@@ -280,7 +281,7 @@ impl RoleMachine {
         let is_newer =
             (committed.epoch, committed.version) > (self.committed.epoch, self.committed.version);
         // A broker that has restarted or stepped down since its election does not resume that epoch. Its heartbeats
-        // carry no epoch, which causes a new election.
+        // carry no epoch, so the name servers hold a new election.
         let is_epoch_used = self.elects_this_broker(committed)
             && committed.epoch != self.term
             && committed.epoch <= self.newest_epoch;
@@ -376,13 +377,13 @@ impl RoleMachine {
     /// Whether this broker must decline its election, because the name servers may not know that it has lost messages.
     ///
     /// A power cut can destroy messages that this broker has acknowledged (`is_intact` is false). The name servers may
-    /// then elect it on a heartbeat from before the cut, although another broker still has those messages. If they knew
-    /// of the loss, they would elect it only as a last resort, as the sole member of the in-sync set. So a larger
-    /// in-sync set shows that they did not know.
+    /// then elect it because of a heartbeat from before the cut, although another broker still has those messages. If
+    /// they knew of the loss, they would elect it only as a last resort, as the sole member of the in-sync set. So a
+    /// larger in-sync set shows that they did not know.
     fn is_elected_on_stale_heartbeat(&self, committed: &CommittedSetState) -> bool {
-        // The first election after a start may have been decided before the loss, whatever its in-sync set, even if it
-        // was committed later. Epoch 1 is exempt, since nothing was acknowledged before it. So is a generation that has
-        // begun since the start, since an operator has then accepted a loss.
+        // Whatever its in-sync set, the first election after a start may have been decided before the loss and only
+        // committed later. There are two exceptions. Nothing was acknowledged before epoch 1. And if a new generation
+        // has begun since the start, an operator has accepted a loss.
         let known_epoch = self.committed.epoch;
         let is_forced = known_epoch > 0 && generation(committed.epoch) > generation(known_epoch);
         let may_predate_loss = !self.has_declined_for_loss && committed.epoch > 1 && !is_forced;

@@ -130,7 +130,7 @@ pub(super) fn parse_broker_role(file: &PropertiesFile) -> Option<BrokerRole> {
 }
 
 /// Refuses a store that belongs to another broker set. Its messages would reach this set's consumers, and on a master
-/// its metadata tables would replace those of the slaves.
+/// its metadata tables would replace the slaves' tables.
 fn check_store_belongs_to_set(root: &Path, own: &str) -> Result<(), RoleError> {
     let path = root.join(SET_FILE);
     match read_set_name(&path) {
@@ -261,7 +261,7 @@ impl RoleFiles {
         self.save(&mut self.assigned.lock(), assigned)
     }
 
-    /// Records that the master replaced at the time `elected` now follows this broker.
+    /// Records that the old master now follows this broker. `elected` is the time of the promotion that replaced it.
     pub(super) fn clear_replaced_master(&self, elected: i64) -> Result<(), RoleError> {
         let mut current = self.assigned.lock();
         match current.clone().filter(|role| role.elected_at_ms == elected) {
@@ -281,7 +281,8 @@ impl RoleFiles {
         current: &mut Option<AssignedRole>,
         mut assigned: AssignedRole,
     ) -> Result<(), RoleError> {
-        // A configured `SYNC_MASTER` or `ASYNC_MASTER` takes precedence over the assigned kind of master.
+        // If the configuration says `SYNC_MASTER` or `ASYNC_MASTER`, a master gets that role instead of the assigned
+        // one.
         if assigned.role != BrokerRole::Slave {
             assigned.role = self.master_role_or(Some(assigned.role));
         }
@@ -345,8 +346,8 @@ impl RoleFiles {
         LastMaster::read(&root.join(MASTER_FILE)).address
     }
 
-    /// The `brokerRole` after a promotion: the first master role among the configured role, the assigned role and that
-    /// of the last master.
+    /// The `brokerRole` after a promotion. It is the first of these that is not `SLAVE`: the configured role, the
+    /// assigned role, and the last master's role.
     pub(super) fn role_as_master(&self) -> BrokerRole {
         let assigned = self
             .assigned()

@@ -11,6 +11,7 @@ use crate::log::slaves::Flow;
 
 use super::Replication;
 
+/// How far a slave has copied its master's log.
 #[derive(Debug, Default)]
 pub(super) struct Progress(Mutex<CopyState>);
 
@@ -27,7 +28,8 @@ struct CopyState {
     throughput: Flow,
     /// Where the master's log ended when the slave connected. `None` while the master is unreachable.
     end_at_connect: Option<i64>,
-    /// Since when every chunk from the master has said that more data follows. `None` once the slave has caught up.
+    /// Since when every chunk from the master has suggested that more data follows. `None` once the slave has caught
+    /// up.
     backlog_since: Option<Instant>,
 }
 
@@ -109,7 +111,8 @@ impl Replication {
             || self.lag_problem().is_some()
     }
 
-    /// Whether this broker has heard from its set within a lease: from its master, or from a slave if it needs one.
+    /// Whether this broker has heard from its set within the duration of a lease. A slave must have heard from its
+    /// master, and a master that needs a slave must have heard from one.
     pub(crate) fn is_in_touch(&self) -> bool {
         if !self.config.get().is_slave() {
             return !self.slaves.is_isolated();

@@ -7,7 +7,7 @@
 //! Polled tables and the replicated log arrive independently, so either may be ahead. That matters if this slave
 //! becomes master:
 //!
-//! * The log may have messages of a topic that the tables lack. `add_missing_topics` gives it default settings.
+//! * The log may have messages of a topic that the tables lack. `add_missing_topics` gives that topic default settings.
 //! * A consumer offset may lie beyond the end of its queue. `lower_offsets_beyond_ends` sets it back.
 //! * A delay or transaction offset may say that a message was delivered, although the log lacks that delivery. So these
 //!   offsets are applied only once the log has reached the master's end.
@@ -78,8 +78,8 @@ impl Replication {
                 _ => {}
             }
             failed = copied.is_err();
-            // Copy sooner after a failure, when a new topic has messages, or when the log reaches `unreached_end`, so
-            // that the offsets that were skipped can be applied.
+            // Copy sooner after a failure, when a new topic has messages, or when the log reaches `unreached_end`. In
+            // the last case, the skipped offsets can now be applied.
             let unreached_end = copied.ok().flatten();
             // A message of a new topic cannot be consumed here before the topic is copied.
             let topic_count = self.store.queues().topic_count();
@@ -135,9 +135,10 @@ impl Replication {
         self.lower_offsets_beyond_ends();
     }
 
-    /// A group with an offset beyond the end of its queue would skip the next messages.
+    /// Lowers consumer offsets that lie beyond the ends of their queues. Their groups would otherwise skip the next
+    /// messages.
     pub(super) fn lower_offsets_beyond_ends(&self) {
-        // Where to reset to depends on the source of the offsets. Polled offsets may simply be ahead of the replicated
+        // The new offset depends on where the old one came from. Polled offsets may simply be ahead of the replicated
         // log, so use the queue's end. Offsets from the journal cannot be ahead, so the queue must have restarted its
         // numbering; use its first message.
         let numbering_restarted = self.log.journal.is_source_of_tables();
@@ -181,8 +182,8 @@ impl Replication {
         if let Err(emptied @ TableError::Emptied(_)) = end {
             return Err(format!("{master}: {emptied}"));
         }
-        // Wait until replication has verified that the two logs match. Only that proves that this is really this
-        // slave's master; an unrelated broker's tables must not replace the local ones.
+        // Wait until replication has verified that the two logs match. Nothing else proves that the peer is really this
+        // slave's master, and an unrelated broker's tables must not replace the local ones.
         let timeout = if end.is_ok() { TIMEOUT } else { Duration::ZERO };
         let compared = tokio::time::timeout(timeout, self.master.wait_until_logs_match()).await;
         if compared.is_err() {
@@ -212,8 +213,8 @@ impl Replication {
         Ok(unreached_end)
     }
 
-    /// Topics and groups are applied at once, and the first two results are theirs. The consumer offsets and delay
-    /// offsets are returned raw, so that the caller can first wait for the log.
+    /// Applies the topics and the groups at once; the first two results say whether that worked. The consumer offsets
+    /// and delay offsets are returned raw, so that the caller can first wait for the log.
     async fn fetch_tables(
         self: &Arc<Self>,
         master: &str,
@@ -275,7 +276,7 @@ impl Replication {
         unreached_end()
     }
 
-    /// Records where the master's log ends, for `haStatus`. Fails with `Emptied` if it ends before this slave's
+    /// Records where the master's log ends, for `haStatus`. Fails with `Emptied` if that log ends before this slave's
     /// non-empty log begins.
     async fn record_master_log_end(&self, master: &str) -> Result<(), TableError> {
         // Read the local range before the request: replication continues meanwhile, so a range read later could be
@@ -293,8 +294,8 @@ impl Replication {
     }
 
     async fn copy_topics(self: &Arc<Self>, master: &str) -> Result<(), TableError> {
-        // Take the log's end before fetching the table. If the table lacks a topic, its old messages lie before this
-        // offset. A message after it may belong to a new topic of that name, whose queues must stay.
+        // Take the log's end before fetching the table. If the table lacks a topic, that topic's old messages lie
+        // before this offset. A later message may belong to a new topic of the same name, whose queues must stay.
         let end = self.store.log().max_offset().get();
         let answer = self.fetch_table(master, MasterTable::Topics).await?;
         let (version, topics) = TopicConfig::read(&answer)?;
@@ -302,12 +303,11 @@ impl Replication {
         if version == local_version {
             return Ok(());
         }
-        // Delete the queues of topics that the master no longer lists, but only if its version has risen. A master that
-        // lost its table counts from 0 again, and has not deleted the missing topics.
+        // Delete the queues of topics that the master no longer lists, but only if the table's version has risen. A
+        // master that lost its table counts versions from 0 again, and has not deleted the missing topics.
         if version.counter > local_version.counter {
             let deleted = local_topics.iter().map(|topic| &topic.topic_name);
-            // No master deletes a system topic, but some do not list them all: RocketMQ leaves out that of half
-            // messages.
+            // No master deletes a system topic, but RocketMQ does not list the topic of half messages.
             let deleted = deleted
                 .filter(|topic| !topics.contains_key(*topic) && !name::is_system_topic(topic));
             self.delete_queues(deleted.cloned().collect(), end).await?;
@@ -377,7 +377,7 @@ impl Replication {
         Ok(())
     }
 
-    /// Copies the master's `brokerRole`. If this slave is elected, it answers sends in the same way.
+    /// Copies the master's `brokerRole`. This slave takes that role if it becomes master.
     async fn copy_role(&self, master: &str) -> Result<(), TableError> {
         let answer = self.fetch_table(master, MasterTable::Settings).await?;
         self.role.files.save_last_master(

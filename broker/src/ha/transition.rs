@@ -38,13 +38,14 @@ use super::{Replication, blocking};
 
 const PREDECESSOR_TIMEOUT: Duration = Duration::from_secs(1);
 /// The default of `haMaxTimeSlaveNotCatchup` in an elected set with no `brokerRole` configured. A lost slave has to
-/// leave the in-sync set before the sends that wait for it time out, which takes 3 s at the broker and in RocketMQ's
+/// leave the in-sync set before the waiting sends time out. Their timeout is 3 s, at the broker and in RocketMQ's
 /// clients.
 const MAX_LAG_WITHOUT_ROLE_MS: u64 = 2000;
 /// The defaults with `quickFailover`.
 const QUICK_MAX_LAG_MS: u64 = 1500;
 const QUICK_HEARTBEAT_MS: u64 = 250;
 
+/// This broker's role as master or slave: the state machine, its files and its pending events.
 #[derive(Debug)]
 pub(crate) struct Role {
     pub(super) machine: Mutex<RoleMachine>,
@@ -57,7 +58,7 @@ pub(crate) struct Role {
     deployment: std::sync::OnceLock<Deployment>,
     transition_lock: tokio::sync::Mutex<()>,
     pub(super) promotion_lock: tokio::sync::Mutex<()>,
-    /// Events of tasks that must not wait for a transition.
+    /// Events posted by tasks that must not wait for a change of role.
     inbox: Mutex<VecDeque<Event>>,
     /// Signals a new event in `inbox`, or a changed deadline of the state machine.
     wakeup: Notify,
@@ -262,8 +263,8 @@ impl Replication {
             if let Some(replacement) = replacement {
                 self.apply_event(replacement).await?;
             }
-            // A broker whose log lacks something that it has acknowledged may decline its election. A new epoch is
-            // persisted, so that the broker cannot begin it again after a restart.
+            // A broker that has lost acknowledged records may decline its election. A new epoch is persisted, so that
+            // the broker cannot begin it again after a restart.
             let epochs = self.store.log_store().epochs();
             let is_intact = epochs.is_none_or(|epoch_state| epoch_state.intact)
                 && self.log.unrepaired_damage().is_none();
@@ -323,7 +324,7 @@ impl Replication {
                 );
                 // Writes are blocked, so this end of the log is final.
                 let end = self.store.log_store().settled_end();
-                // Wait for the fsync too: pending sends need it first, and can be confirmed only while this broker is
+                // Wait for the fsync too: pending sends are confirmed only after it, and only while this broker is
                 // master.
                 tokio::join!(
                     self.slaves.wait_for_catch_up(end.get()),
@@ -352,8 +353,8 @@ impl Replication {
     }
 
     fn block_writes(&self, successor: Option<String>) {
-        // From here on, offset commits are forwarded to the successor. Earlier commits are written to the log that it
-        // copies.
+        // From here on, offset commits are forwarded to the successor. Earlier commits are written to the log, which
+        // the successor copies.
         self.forwarding.begin();
         let _ = self
             .log
@@ -402,8 +403,8 @@ impl Replication {
         self.role.is_known.send_replace(true);
     }
 
-    /// Notifies the old master of the election while its lease still runs. If it confirms that it has stopped, this
-    /// broker need not wait for the lease to expire.
+    /// Notifies the old master of the election if its lease still runs. If the old master confirms that it has stopped,
+    /// this broker need not wait for the lease to expire.
     async fn notify_predecessor(&self, epoch: i64) {
         tracing::info!(
             "this broker was elected master of {} in epoch {epoch}",
@@ -529,14 +530,15 @@ impl Replication {
             .journal
             .become_master(self.log.expiry_clock.last_lock_renewal_ms())?;
         self.continue_numbering(self.log.tables());
-        // If the log has grown since the start, it has got its end back from another member.
+        // If the log has grown since the start, it has got its lost end back from another member, and so has not
+        // forked.
         let recovered_end = self.store.log_store().report().end.get();
         if may_have_lost_its_end(&self.store) && !is_empty && self.log.end() == recovered_end {
             self.positions.record_fork();
         }
-        // Consumer offsets may lie beyond the ends of their queues in two cases: they come from a file that is newer
-        // than the log, or old log files were deleted, after which an earlier release may have lost the numbering of an
-        // emptied queue.
+        // Consumer offsets may lie beyond the ends of their queues in two cases. They may come from a file that is
+        // newer than the log. Or old log files were deleted, and an earlier release has then restarted the numbering of
+        // an emptied queue.
         if has_offsets_from_file || self.store.log().min_offset().get() > 0 {
             self.lower_offsets_beyond_ends();
         }
@@ -551,8 +553,9 @@ impl Replication {
         Ok(())
     }
 
-    /// Raises the next offsets of the delay, transaction and timer queues to the progress in the tables. Otherwise a
-    /// broker whose copied log has no such message would number new ones from 0, and treat them as already processed.
+    /// Raises the next offsets of the delay, transaction and timer queues to the offsets up to which the tables say
+    /// they are processed. Otherwise, if the copied log has no message of such a queue, new messages would be numbered
+    /// from 0 and count as already processed.
     fn continue_numbering(&self, tables: &Tables) {
         let levels = tables.delay.to_wrapper().offset_table.into_iter();
         let levels = levels.map(|(level, next)| (SCHEDULE_TOPIC, level.saturating_sub(1), next));

@@ -20,8 +20,8 @@ use crate::services::Broker;
 /// Time budget of `fill_oldest_message_ages`. The largest lags are read first, so the ages of smaller lags may stay
 /// unknown.
 const TIMEOUT: Duration = Duration::from_millis(800);
-/// If more queues than this lag in total, each measurement gets an equal share of this number, and reads only its
-/// queues with the largest lag.
+/// Maximum number of lagging queues that are read in total. If there are more, each measurement gets an equal share,
+/// and reads only its queues with the largest lag.
 const MAX_QUEUES_READ: usize = 10_000;
 /// How long one queue is searched for a message that matches the subscription.
 const SCAN_TIMEOUT: Duration = Duration::from_millis(50);
@@ -51,7 +51,7 @@ pub(crate) fn fill_oldest_message_ages(broker: &Broker, measurements: &mut [Meas
     }
 }
 
-/// The age of the oldest waiting message in any of the measurement's queues. `None` if it is unknown.
+/// The age of the oldest unconsumed message in any of the measurement's queues. `None` if it is unknown.
 fn age_ms(broker: &Broker, measurement: &Measurement<'_>, deadline: Instant) -> Option<i64> {
     let ages = Vec::from_iter(measurement.backlogs.iter().map(|backlog| {
         let offset = (Instant::now() < deadline)
@@ -63,12 +63,12 @@ fn age_ms(broker: &Broker, measurement: &Measurement<'_>, deadline: Instant) -> 
         // At least 1, since 0 is reserved for "no message".
         Some(broker.clock.now_ms().saturating_sub(stored_ms).max(1))
     }));
-    // An age of 0 means that no message is waiting. Report it only if every queue could be read.
+    // An age of 0 means that no message is unconsumed. Report it only if every queue could be read.
     let oldest = ages.iter().flatten().copied().max();
     oldest.filter(|age| *age > 0 || !ages.contains(&None))
 }
 
-/// The offset of the first unfinished message that the group's filters are not known to drop.
+/// The offset of the first unconsumed message, apart from those that the group's filters are known to drop.
 fn first_matching_offset(broker: &Broker, measurement: &Measurement<'_>, backlog: &Backlog) -> i64 {
     let (topic, queue_id) = (measurement.topic.as_str(), backlog.queue_id);
     // Skips the messages that the group's filters have dropped in earlier pulls.
@@ -82,7 +82,7 @@ fn first_matching_offset(broker: &Broker, measurement: &Measurement<'_>, backlog
     else {
         return offset;
     };
-    // Scan only the offsets that are on the local disk, not those in the archive (tiered storage).
+    // Scan only the offsets that are on the local disk, not those in the archive.
     let local_offsets = TieredQueue::of(&broker.store, topic, queue_id)
         .local()
         .start..backlog.end;
@@ -121,7 +121,7 @@ fn store_time(broker: &Broker, topic: &str, queue_id: i32, offset: i64) -> Optio
     let queue = store.queues().get(topic, queue_id);
     queue
         .and_then(|queue| queue.entry(offset).ok()?)
-        // A filler entry stands in for a message that the store does not have.
+        // A filler has no message.
         .filter(|entry| !entry.is_filler())
         .and_then(|entry| store_time_at(store, entry.physical_offset))
         .or_else(|| {

@@ -15,8 +15,8 @@ use crate::state::MAX_QUEUES;
 
 pub(crate) use age::fill_oldest_message_ages;
 
-/// Topics a group consumes: those it has offsets for, those its members subscribe now, and its retry topic if messages
-/// wait there.
+/// The topics that a group consumes: those in which it has offsets, those to which its members subscribe now, and its
+/// retry topic if that has unfinished messages.
 pub(crate) fn topics_of(broker: &Broker, group: &str) -> BTreeSet<String> {
     let mut topics: BTreeSet<_> = broker.offsets.topics_of(group).into_iter().collect();
     topics.extend(broker.clients.topics_of(group));
@@ -25,7 +25,7 @@ pub(crate) fn topics_of(broker: &Broker, group: &str) -> BTreeSet<String> {
 }
 
 /// Whether the group is online but broadcasts, or no longer subscribes to `topic`. A retry topic with unfinished
-/// messages still counts as subscribed, since consumers in receive (pop) mode need not name it.
+/// messages still counts as subscribed, since receiving consumers need not name it.
 pub(crate) fn has_unsubscribed(broker: &Broker, group: &str, topic: &str) -> bool {
     broker.clients.commits_in(group, topic) == Some(false)
         && broker.receives.unfinished_retry_topic(group).as_deref() != Some(topic)
@@ -44,11 +44,11 @@ pub(crate) struct Measurement<'g> {
     pub(crate) queues: i32,
     /// The lag, in messages.
     pub(crate) messages: i64,
-    /// Recent arrival and consumption, from the lag history.
+    /// The recent rates of arrival and consumption, from the lag history.
     pub(crate) flow: Option<Flow>,
-    /// The time for which this master has seen no activity of the group.
+    /// How long the group has been inactive, as far as this master has seen.
     pub(crate) idle_ms: Option<i64>,
-    /// The age of the oldest waiting message, once [`fill_oldest_message_ages`] has found it.
+    /// The age of the oldest unconsumed message, once [`fill_oldest_message_ages`] has found it.
     pub(crate) age_ms: Option<i64>,
     /// The backlog of each queue that has a lag.
     backlogs: Vec<Backlog>,

@@ -8,7 +8,7 @@
 //! - to `AdminsOnly`, if there is a catalog that its set has not joined.
 //!
 //! Other services read the phase to decide whether to serve clients, and whether filters and retention may drop
-//! messages, which would be irreversible if their settings were outdated.
+//! messages. Dropping cannot be undone, so it needs current settings.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,7 +22,7 @@ use crate::state::{CatalogCopy, system_topics};
 
 use super::Log;
 
-/// What a broker may do with the settings that it has.
+/// How far a broker has caught up with the catalog, and so what it may do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
     /// Requests wait until the broker has caught up.
@@ -107,7 +107,7 @@ impl CatalogCatchUp {
         self.serves.load(Ordering::Acquire) && !self.is_fenced()
     }
 
-    /// Whether the site is closed, in whichever phase, because a second site takes over.
+    /// Whether a fence has closed this site. A fence applies in every phase.
     pub(crate) fn is_fenced(&self) -> bool {
         self.catalog_copy.is_fenced.load(Ordering::Acquire)
     }
@@ -142,7 +142,7 @@ impl CatalogCatchUp {
     /// serving.
     pub(crate) fn on_name_server_answer(&self, has_catalog: bool) {
         let is_first_answer = !self.has_name_server_answer.swap(true, Ordering::AcqRel);
-        // Requests wait only if the news of a catalog comes with the first answer, at startup.
+        // Requests wait only if the broker learns of the catalog from the first answer, at startup.
         if has_catalog
             && !self.is_announced.swap(true, Ordering::AcqRel)
             && self.catalog_copy.version().is_none()
@@ -156,7 +156,7 @@ impl CatalogCatchUp {
         self.is_announced.store(false, Ordering::Release);
     }
 
-    /// After a planned handover the new master need not wait, since it has all that the old master had.
+    /// After a planned handover the new master need not wait, since it has the old master's whole log.
     pub(crate) fn on_become_master(&self, is_handover: bool) {
         self.was_current_slave
             .store(self.is_current(), Ordering::Release);

@@ -17,9 +17,9 @@ pub(crate) fn restore_from_exports(
     let tables = journal.tables();
     let mut report_lines = merge_exported_table(exports, TOPICS, &tables.topics)?;
     report_lines.extend(merge_exported_table(exports, GROUPS, &tables.groups)?);
-    // The exported consumer offsets overwrite the journal's. A lost record may have reset a group to an earlier offset,
-    // and the journal's older, higher offset would then skip messages. The exported offsets were really in effect at
-    // the time of the export.
+    // The exported consumer offsets overwrite the journal's. A lost record may have reset a group to an earlier offset.
+    // The journal would then still have the higher offset from before the reset, and the group would skip messages. The
+    // exported offsets were really in effect at the time of the export.
     let exported = read_saved(
         &exports.path(OFFSETS),
         decode_table::<ConsumerOffsetWrapper>,
@@ -44,7 +44,7 @@ pub(crate) fn restore_from_exports(
     Ok(report_lines)
 }
 
-/// A file that is at least as new as the table replaces it; an older file only adds missing items.
+/// A file that is at least as new as the table replaces the table. An older file only adds missing items.
 fn merge_exported_table<V: Item>(
     exports: &Exports,
     file: &str,

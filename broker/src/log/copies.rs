@@ -11,15 +11,15 @@ use crate::log::records::append;
 
 use super::Log;
 
-/// How full the disk may be for the copy of a waiting message.
+/// Which limit of disk usage applies when the copy of a waiting message is appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DiskAllowance {
     /// The disk usage limit applies, as for a producer's send.
     AsForSends,
     /// The limit may be exceeded, since the message pins its log file until it is copied.
     AboveLimit,
-    /// Even the disk space that the store keeps in reserve may be used, since the message pins the oldest file, which
-    /// is due for deletion.
+    /// Even the store's reserve of disk space may be used, since the message pins the oldest file, which is due for
+    /// deletion.
     Reserve,
 }
 
@@ -41,8 +41,8 @@ impl Log {
         self.append_copies_with_allowance(DiskAllowance::AsForSends, writer, copies)
     }
 
-    /// Appends the copies under the disk limit of `allowance`, and records for each stored copy that its original no
-    /// longer waits. Copies that are not linked by `joins_previous` succeed or fail independently.
+    /// Appends the copies under the disk limit of `allowance`, and records that the originals of the stored copies no
+    /// longer wait. Copies that are not linked by `joins_previous` succeed or fail independently.
     pub(crate) fn append_copies_with_allowance(
         &self,
         allowance: DiskAllowance,
@@ -56,8 +56,7 @@ impl Log {
             DiskAllowance::AsForSends => Author::Producer,
             DiskAllowance::AboveLimit | DiskAllowance::Reserve => Author::Timer,
         };
-        // This flag is store-wide. It cannot affect other copies, because appending them requires `writer`, which is
-        // held here.
+        // This flag is store-wide. It cannot affect other copies, because they need `writer`, which is held here.
         internal::set_timer_may_use_reserve(&self.store, allowance == DiskAllowance::Reserve);
         let outcomes = append(&self.store, author, copies);
         for (copy, stored) in copies.iter().zip(&outcomes) {

@@ -1,5 +1,5 @@
 //! Waits until an appended message or metadata change is durable: fsynced and replicated to slaves, as far as
-//! `flushDiskType` and `brokerRole` require. No request that changes anything is answered with `SUCCESS` before that.
+//! `flushDiskType` and `brokerRole` require. Until then, no request that changes anything is answered with `SUCCESS`.
 //!
 //! A send computes a `DurabilityWait` and passes it to `when_durable`. Any other change first captures a `Durability`,
 //! then appends, and then waits, either directly or through a `PendingChange`.
@@ -133,8 +133,8 @@ impl Log {
     }
 }
 
-/// The durability requirements of a change other than a send. They use the configuration from before the change: a
-/// master that becomes a slave meanwhile would otherwise conclude that it need not wait for replication.
+/// The durability requirements of a change other than a send. They come from the configuration before the change.
+/// Otherwise a master that becomes a slave meanwhile would conclude that it need not wait for replication.
 #[derive(Clone)]
 pub(crate) struct Durability {
     config: Arc<BrokerConfig>,
@@ -186,7 +186,7 @@ impl Durability {
     /// Waits until the log is durable up to `end`. Fails if that cannot be confirmed.
     pub(crate) async fn wait(&self, log: &Arc<Log>, end: i64) -> Result<(), Refusal> {
         // This broker was a slave when the requirements were captured, and became master before the append. A slave's
-        // configuration does not say what to wait for.
+        // configuration has no requirements for replication, so the change cannot be confirmed.
         if self.config.is_slave() {
             let reason = "This broker became master while it made the change: try again";
             return Err(Refusal::unavailable(RefusalKind::Unconfirmed, reason));
@@ -199,8 +199,8 @@ impl Durability {
     }
 }
 
-/// An appended change whose request may be answered once it is durable. Holds its requirements and the log offset of
-/// its end.
+/// A change that is appended, but may not be durable yet. Its request is answered once it is. Holds the requirements
+/// and the log offset of the change's end.
 #[must_use = "the answer has to wait for it"]
 pub(crate) struct PendingChange(Option<(Durability, i64)>);
 

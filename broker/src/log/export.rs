@@ -93,7 +93,7 @@ impl Log {
 
     /// Writes a file, and returns whether that succeeded. A failure is logged.
     fn export(&self, name: &'static str) -> bool {
-        // With a gap in the journal, the tables may be incomplete, and the repair needs the earlier files.
+        // With a gap in the journal, the tables may be incomplete, so keep the earlier exports, which the repair needs.
         if self.journal.gap().is_some() {
             return false;
         }

@@ -1,6 +1,6 @@
 //! Tracks whether a slave of an elected master has caught up, so that it serves no consumers until then.
 //!
-//! A member may start with a store of any age, and then passes through its master's history. Meanwhile it can have the
+//! A member may start with a store of any age, and then replays its master's history. Meanwhile it can have the
 //! messages and offsets of a topic that was since deleted and created again. A consumer would take such an offset to
 //! the master, and skip messages of the new topic.
 //!
@@ -14,9 +14,11 @@ pub(super) enum Freshness {
     /// This broker has neither copied a master nor been master since its start.
     #[default]
     Unknown,
-    /// They do not yet cover the log up to `master_end`, where the master's log ended when this slave connected.
+    /// The queues and tables do not yet cover the log up to `master_end`, where the master's log ended when this slave
+    /// connected.
     CatchingUp { master_end: i64 },
-    /// They have caught up with the last master. This lasts while the set has no master, so that consumers can read on.
+    /// The queues and tables have caught up with the last master. This lasts while the set has no master, so that
+    /// consumers can read on.
     CaughtUp,
 }
 
@@ -27,8 +29,8 @@ impl Freshness {
 }
 
 impl Log {
-    /// Whether this slave must give consumers neither messages nor offsets yet. This never holds with configured roles,
-    /// where no election replaces a lost master, and consumers depend on whatever its slave has.
+    /// Whether this slave must give consumers neither messages nor offsets yet. Always false with configured roles: no
+    /// election replaces a lost master there, so consumers depend on whatever the slave has.
     pub(crate) fn has_yet_to_catch_up(&self) -> bool {
         let config = self.config.get();
         config.is_slave()

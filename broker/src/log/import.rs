@@ -30,7 +30,7 @@ pub(crate) fn import_files(
 ) -> Result<(), AtomicFileError> {
     let exports = &journal.log().exports;
     let tables = journal.tables();
-    // This is the first start after an upgrade (no checksum file yet), and yet the latest master has written journal
+    // This is the first start after an upgrade (no checksum file yet), but the latest master has written journal
     // records to this log. So this broker was the slave of an already upgraded master. Its files lag behind the
     // journal, and must not be imported.
     if !exports.has_checksum_file()
@@ -76,8 +76,8 @@ pub(crate) fn import_files(
     Ok(())
 }
 
-/// Logs what an imported file has changed. No checksum can distinguish an edit from damage, so an operator has to
-/// see this.
+/// Logs what an imported file has changed. No checksum can distinguish an edit from damage, so an operator has to see
+/// the changes.
 fn log_changes(path: &Path, before: &Value, after: &Value) {
     let mut changes = Vec::new();
     list_changes("", before, after, &mut changes);
@@ -176,8 +176,8 @@ fn validation_error(name: &str, path: &Path) -> Option<String> {
         .or_else(|| lacks_table().then(|| format!("it has no {table}")))
 }
 
-/// Replaces `table` by the `built_in` items, overlaid with the file and then with any change logs that releases up to
-/// 0.1.1 left beside it.
+/// Replaces `table` by the `built_in` items, overlaid with the file, and then with any change logs of releases up to
+/// 0.1.1.
 fn import_table<V: Item>(
     exports: &Exports,
     name: &str,

@@ -21,8 +21,8 @@ use super::Log;
 const LOW_SPACE_FILES: i64 = 4;
 
 impl Log {
-    /// Makes the next tick write a snapshot: for a slave whose log has none, or to make damaged journal records
-    /// unnecessary.
+    /// Makes the next tick write a snapshot. This is needed if a slave's log has none, or if journal records are
+    /// damaged.
     pub(crate) fn request_snapshot(&self) {
         self.snapshot_requested.store(true, Ordering::Release);
     }
@@ -53,11 +53,12 @@ impl Log {
         self.archive_from.store(from, Ordering::Release);
     }
 
-    /// Lets retention delete the log up to the lowest offset that the snapshot, the archive or other users need.
+    /// Tells retention from which offset on it must keep the log. That is the lowest offset needed by the snapshot, the
+    /// archive or the waiting messages.
     ///
     /// - `reserve` is called with the maximum size of the next snapshot, to reserve disk space for it.
     /// - `others_keep_from` is called with the offset up to which the log is flushed and replicated. It returns the
-    ///   first offset that the other users need: undelivered delayed or timed messages, and open transactions.
+    ///   offset of the oldest waiting message that must be kept.
     ///
     /// Does nothing if another thread holds the journal's lock.
     pub(crate) fn advance_retention(
@@ -107,7 +108,8 @@ impl Log {
                 is_from_log,
             } => {
                 // `Following` is a slave, or a master that has yet to make its journal writable. Such a master always
-                // has work. A slave has work if the journal's queue has unread records, or if it is about to catch up.
+                // has work. A slave has work if the journal's queue has unread records, or if it is about to count as
+                // caught up.
                 let dispatched = self.store.dispatcher().position().get();
                 let queue = self.store.queues().get(JOURNAL_TOPIC, 0);
                 is_from_log && exports_need_marking
@@ -141,7 +143,8 @@ impl Log {
     }
 
     /// Whether the disk is nearly full and the snapshot is in the oldest log file. A new snapshot must then be written
-    /// early, because growing consume queues can use up a whole log file's worth of the space reserved for it.
+    /// early, because the space reserved for it may not last: growing consume queues can take as much as a whole log
+    /// file.
     fn will_soon_block_retention(&self, writer: &Writer<'_, StoreLog>) -> bool {
         let log = self.store.log();
         internal::free_log_bytes(&self.store) < LOW_SPACE_FILES * log.file_size()

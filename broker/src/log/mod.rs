@@ -1,5 +1,5 @@
-//! The layer through which the broker writes to the commit log. It joins the store, the waits for fsync and
-//! replication, and the journal, which is the only way to change the tables.
+//! The layer through which the broker writes to the commit log. It combines the store, the journal, and the waits for
+//! fsync and replication. The journal is the only way to change the tables.
 //!
 //! A waiting message or the newest snapshot *pins* its log file, which then cannot be deleted.
 
@@ -171,7 +171,7 @@ impl Log {
     }
 
     /// Whether this new master's consume queues may still lack messages that consumers have already read: it has to
-    /// restore the end of its log, or has not indexed all of it yet.
+    /// restore the end of its log, or has not dispatched all of it yet.
     pub(crate) fn awaits_messages(&self) -> bool {
         self.must_restore() || self.store.dispatcher().position().get() < self.slaves.end_at_start()
     }

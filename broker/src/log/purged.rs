@@ -1,6 +1,5 @@
 //! Decides whether a record that is still in the commit log is logically deleted: it lies below its topic's low
-//! watermark, which expiry and purges raise, or its topic was deleted. Also records purges for the archive in the
-//! journal.
+//! watermark, or its topic was deleted. Also records purges for the archive in the journal.
 //!
 //! A waiting message names its target topic in the property `REAL_TOPIC`.
 
@@ -20,9 +19,9 @@ impl Log {
     /// Makes a purge final in the archive. The caller has already raised the topic's low watermark, but archived
     /// messages below it would stay recoverable for a grace period, like expired ones.
     ///
-    /// With `None`, everything below the watermark becomes unrecoverable. The caller passes the purge's time as
-    /// `before_ms` if expiry may already have moved the watermark past that time. Archive segments that begin at or
-    /// after it then stay recoverable.
+    /// If `before_ms` is `None`, everything below the watermark becomes unrecoverable. But expiry may already have
+    /// moved the watermark past the time of the purge. The caller then passes that time as `before_ms`, and segments
+    /// that begin at or after it stay recoverable.
     pub(crate) fn record_purge(
         &self,
         topic: &str,
@@ -43,8 +42,9 @@ impl Log {
 
     /// Whether a record's message has expired, was purged, or was deleted with its topic.
     ///
-    /// A record in an internal topic can be looked up too, because its sender got that record's id. It is gone if its
-    /// target topic was deleted. The target's low watermark applies only after the record's wait is over.
+    /// A waiting message can be looked up too, because its sender got the id of its record in the internal topic. That
+    /// record is gone if its target topic was deleted. The target's low watermark applies only after the record's wait
+    /// is over.
     pub(crate) fn is_gone(&self, message: &MessageView) -> bool {
         let tables = self.tables();
         let log_offset = message.physical_offset();
@@ -82,7 +82,7 @@ impl Log {
 }
 
 /// Whether the target topic of a delayed or transactional record was deleted after the record was stored. A retry is
-/// also deleted with the topic on which it has failed, since consumers see it as a message of that topic.
+/// also deleted with its original topic, since consumers see it as a message of that topic.
 ///
 /// A deletion covers only the records stored before it. A caller that appends a copy of the record must therefore hold
 /// the journal's writer from this check until the append. Otherwise the topic could be deleted in between, and the copy

@@ -22,8 +22,8 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(3);
 /// Bytes checked in one step. The store reads 1 MiB at a time. A step is slightly smaller, so that the same read also
 /// covers a record that crosses the step's end.
 const STEP_BYTES: u64 = 960 << 10;
-/// A new pass starts no sooner than scrubbing this many log files would take, so that a small log is not scrubbed
-/// continuously.
+/// The minimum time between the starts of two passes, as the time needed to scrub this many log files. It keeps a small
+/// log from being scrubbed continuously.
 const MIN_FILES_PER_PASS: i64 = 16;
 
 #[derive(Debug, Default)]
@@ -75,7 +75,7 @@ impl Scrub {
         let (faults_before, mut last_error) = (fault_count(store), None);
         let shared = store.clone();
         let mut pass = in_thread(move || ScrubPass::begin(&shared)).await?;
-        // Bytes that were checked, and for which the rate limit still requires a sleep.
+        // Bytes that were checked, but not yet paid for by sleeping.
         let mut debt_bytes = 0;
         while !pass.is_finished() && !stopping.is_cancelled() {
             let rate = rate();
@@ -103,8 +103,8 @@ impl Scrub {
             }
         }
         *self.error.lock() = last_error;
-        // A pass without new faults clears the warning. The first pass does not, since it may end before anybody has
-        // seen the warning about faults found at startup.
+        // A pass without new faults clears the warning. The first pass does not clear it: that pass may end before
+        // anybody has seen the warning about faults found at startup.
         let passes = check_counters(store).scrub_passes.load(Ordering::Relaxed);
         if fault_count(store) == faults_before && passes > 1 {
             self.cleared_faults.store(faults_before, Ordering::Relaxed);

@@ -1,4 +1,4 @@
-//! A master's view of its *standby*, the copy of the set at a second site. The catalog says whether there is one.
+//! A master's view of its standby. The catalog says whether the set has one.
 
 use std::time::Duration;
 
@@ -11,11 +11,12 @@ use super::Log;
 /// A standby reports each second. A failover or a short break of the link delays it by less than this.
 const MAX_LAG: Duration = Duration::from_secs(30);
 
+/// What this master knows about the standby's copy. Times are ms since 1970.
 #[derive(Clone, Copy)]
 enum Known {
-    /// The standby has not reported since this broker became master.
+    /// The standby has not reported since this broker became master, at this time.
     SilentSince(i64),
-    /// The standby has all that was acknowledged by this time.
+    /// The standby has all messages that were acknowledged by this time.
     CopiedUntil(i64),
 }
 

@@ -42,8 +42,8 @@ impl Metadata {
             .iter()
             .filter_map(|group| self.expanded_retry_topic(group))
             .collect();
-        // If the request names a group twice, the last change of its retry topic wins. Sort, so that this is the one
-        // with the most queues.
+        // If the request names a group twice, the last change of its retry topic wins. Sort, so that the change with
+        // the most queues comes last.
         retry_topics.sort_by_key(|topic| (topic.read_queue_nums, topic.write_queue_nums));
         let changes_retry_topic = !retry_topics.is_empty();
         let group_changes = groups.iter().map(|group| {

@@ -1,5 +1,5 @@
-//! Handles topics that must be kept longer than the commit log is, and therefore need the archive. A topic's retention
-//! is its attribute `reserve.time`, and the log's is `fileReservedTime`, both in hours.
+//! Handles topics whose retention is longer than the commit log's, and which therefore need the archive. A topic's
+//! retention is its attribute `reserve.time`, and the log's is `fileReservedTime`, both in hours.
 //!
 //! The archive table records the retention of these topics, so that master and slaves keep their log files until the
 //! messages are archived.
@@ -26,8 +26,8 @@ impl Metadata {
         Ok(self.archive_retention_change(&config, &topic.topic_name, hours))
     }
 
-    /// The change that sets a topic's retention in the archive table, or to 0 if the commit log covers it. `None` if
-    /// the table already has that value.
+    /// The change that sets a topic's retention in the archive table: to `hours`, or to 0 if the commit log keeps
+    /// messages that long. `None` if the table already has that value.
     pub(super) fn archive_retention_change(
         &self,
         config: &BrokerConfig,
@@ -64,8 +64,7 @@ impl Metadata {
                 edit: ArchiveEdit::RetentionHours(hours),
             })
         };
-        // Usually nothing changes, so check before taking the metadata writer's lock. Under the lock, compute the
-        // change again.
+        // Usually nothing changes, so check before taking the journal's lock. Under the lock, compute the change again.
         if needed_change().is_some() {
             let mut writer = self.log.writer()?;
             writer.write(needed_change())?;

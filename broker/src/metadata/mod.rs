@@ -1,7 +1,7 @@
 //! Manages a broker's topics and consumer groups (`TopicConfigManager` and `SubscriptionGroupManager` of RocketMQ
 //! 4.9.8). The built-in topics and groups are the *system items*.
 //!
-//! Changes go through the journal, whose writer is also the lock on the tables. Those of admin requests are fsynced
+//! Changes go through the journal, whose writer is also the lock on the tables. Changes by admin requests are fsynced
 //! even with `ASYNC_FLUSH`. In a request, attributes are edits: `+key` sets and `-key` removes.
 
 mod groups;

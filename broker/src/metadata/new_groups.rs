@@ -37,8 +37,8 @@ impl Metadata {
         }
         match self.add_group(&mut writer, (*created).clone().into()) {
             Ok(()) => tracing::info!(group, "consumer group created"),
-            // `kind` is set if the broker's state keeps it from writing, in which case the group is used without being
-            // persisted. Without a `kind`, the group itself is refused, for example because of `maxGroups`.
+            // `kind` is set if the broker cannot write at the moment. The group is then used without being persisted.
+            // Without a `kind`, the group itself is refused, for example because of `maxGroups`.
             Err(refusal) if refusal.kind.is_none() => return None,
             Err(_) => {}
         }
@@ -83,7 +83,7 @@ impl Metadata {
         self.config.get().broker.auto_create_subscription_group || name::is_system_group(group)
     }
 
-    /// The refusal for a group for which [`Metadata::group_or_create`] returned `None`. Its text is `default_remark`,
+    /// The refusal to send after [`Metadata::group_or_create`] has returned `None`. Its text is `default_remark`,
     /// unless the cause is an invalid name or `maxGroups`.
     pub(crate) fn missing_group_refusal(&self, group: &str, default_remark: String) -> Refusal {
         if let Err(why) = check_new_name(group) {

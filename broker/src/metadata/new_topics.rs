@@ -61,7 +61,7 @@ impl Metadata {
     }
 
     /// The settings that a new topic inherits from the request's template topic. `None` if the template is missing or
-    /// does not allow that.
+    /// does not allow inheriting.
     fn topic_from_template(&self, requested: Wanted<'_>) -> Option<TopicConfig> {
         let config = self.config.get();
         let template = self.topics.get(requested.default_topic)?;
@@ -125,9 +125,9 @@ impl Metadata {
         Ok(topic)
     }
 
-    /// Checks a topic that is being auto-created against the catalog. The catalog decides which brokers have the topics
-    /// that it lists, so creating one of those here is refused. The exception is a retry or dead-letter topic, which is
-    /// created with the catalog's attributes.
+    /// Checks a topic that is being auto-created against the catalog. If the catalog lists a topic, it also decides
+    /// which brokers have it, so auto-creating that topic is refused. The exception is a retry or dead-letter topic,
+    /// which is created with the catalog's attributes.
     fn apply_catalog_entry(&self, mut topic: FullTopic) -> Result<FullTopic, Refusal> {
         let name = &topic.topic_name;
         let Some(entry) = self.log.tables().catalog.entry(&Kind::Topic.key(name)) else {
@@ -142,8 +142,8 @@ impl Metadata {
             return Err(Refusal::new(response::TOPIC_NOT_EXIST, remark));
         }
         let entry: TopicEntry = entry.decode().unwrap_or_default();
-        // Copy the attributes that this broker supports. An error about the others can be ignored here: the catalog
-        // entry is then reported as not yet applied.
+        // Copy the attributes that this broker supports. An error about unsupported ones can be ignored here: the
+        // catalog entry is then reported as not yet applied.
         let _ = self.set_supported_attributes(&mut topic, entry.attributes);
         Ok(topic)
     }

@@ -15,8 +15,8 @@ impl Metadata {
         readable_queue(topic, fastrand::i32(0..topic.write_queue_nums.max(1)))
     }
 
-    /// The queue of a message that was delayed or part of a transaction: the one chosen when it was sent or, if the
-    /// topic no longer has that queue, another.
+    /// The queue to which a waiting message is delivered: the one chosen when it was sent, or another if the topic no
+    /// longer has that queue.
     pub(crate) fn delivery_queue(&self, topic: &str, requested_queue: i32) -> i32 {
         let config = self.topics.get(topic);
         config.map_or(requested_queue, |topic| {

@@ -23,7 +23,7 @@ const MAX_INCREMENTAL_CHANGES: usize = 64;
 pub struct Registration {
     pub(crate) changed: Notify,
     pub(crate) recent: Mutex<RecentChanges>,
-    /// The count of changes up to which the name servers are informed.
+    /// The number of changes that the name servers have been sent.
     pub(crate) registered: OrderedWatch<u64>,
     /// For each name server, why the last registration failed; `None` if it succeeded.
     last_errors: Mutex<HashMap<String, Option<String>>>,
@@ -88,7 +88,7 @@ impl Registration {
         })
     }
 
-    /// Returns when the name servers that answer know all changes so far.
+    /// Returns when all responsive name servers know all changes so far.
     pub(crate) async fn wait_until_registered(&self) {
         let target = self.changes();
         self.registered

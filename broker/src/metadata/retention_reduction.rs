@@ -1,14 +1,14 @@
 //! Handles requests that shorten the retention of topics, through the topic attribute `reserve.time` or through broker
-//! settings. A reduction removes messages, so making one through the attribute needs the right to delete the topic.
+//! settings. A reduction removes messages, so a reduction through the attribute needs the right to delete the topic.
 //! Broker settings need an admin anyway.
 //!
 //! Lowering the configured retention alone leaves an archived topic's messages in place. The request must lower the
-//! recorded retention too. Its handler calls this file as follows:
+//! recorded retention too. The request's handler calls these functions:
 //!
 //! - For a change of `reserve.time`: `retention_reduction_of` and `require_delete_right`. The handler then writes the
 //!   topic and its archive table entry itself, and ends with `log_and_reduce_retry_topics`.
 //! - For a change of broker settings: `reductions_by_settings`, then `update_with_reductions`. A caller that writes its
-//!   own batch of changes uses `archive_table_changes` instead of the latter.
+//!   own batch of changes uses `archive_table_changes` instead of `update_with_reductions`.
 
 use minimq_common::acl::internal::{AccessLevel, Rights};
 use minimq_common::config::{Reading, Section};
@@ -144,7 +144,7 @@ impl Metadata {
             return Ok((update()?, PendingChange::NONE));
         }
         let durability = self.log.capture_durability().with_forced_fsync();
-        // Acquire the metadata writer before `update` runs. If that fails, neither the settings nor the archive table
+        // Acquire the journal's writer before `update` runs. If that fails, neither the settings nor the archive table
         // change.
         let mut writer = self.log.writer()?;
         let updated = update()?;
@@ -170,7 +170,8 @@ impl Metadata {
             .collect()
     }
 
-    /// Logs the reductions and extends them to retry topics. Call it after the topics have their new retention.
+    /// Logs the reductions, and applies them to the related retry topics too. Call it after the topics have their new
+    /// retention.
     pub(crate) fn log_and_reduce_retry_topics(
         &self,
         writer: &mut Writer<'_, StoreLog>,
@@ -188,8 +189,8 @@ impl Metadata {
         Ok(())
     }
 
-    /// The archive table changes for the retry topics of the reduced topic's consumer groups. A retry topic inherits
-    /// its retention, so one that has the reduced topic's old value is recomputed.
+    /// The changes of the archive table for the retry topics of the groups that read the reduced topic. A retry topic
+    /// inherits its retention. So if it has the reduced topic's old retention, that is recomputed.
     fn retry_topic_reductions(&self, reduction: &RetentionReduction) -> Vec<Change> {
         let config = self.config.to_arc();
         let tables = self.log.tables();

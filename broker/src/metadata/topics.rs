@@ -65,8 +65,8 @@ impl Metadata {
         Ok(())
     }
 
-    /// Replaces a topic's attributes with those of `requested` that this broker supports. If it had to leave any out,
-    /// it still sets the others, and returns an error that names one of those left out.
+    /// Replaces a topic's attributes with those of `requested` that this broker supports. If some are unsupported, it
+    /// still sets the others, and returns an error that names an unsupported one.
     pub(crate) fn set_supported_attributes(
         &self,
         topic: &mut FullTopic,
@@ -159,8 +159,8 @@ impl Metadata {
         Ok(durability.for_change_ending_at(writer.end()))
     }
 
-    /// Deletes a topic. If it existed, calls `when_deleted` while still holding the journal writer, so before any other
-    /// change.
+    /// Deletes a topic. If it existed, calls `when_deleted` while still holding the journal's writer, so that no other
+    /// change comes in between.
     pub(crate) fn delete_topic(
         &self,
         topic: &str,

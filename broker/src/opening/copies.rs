@@ -20,10 +20,9 @@ use crate::log::journal::GapCause;
 use super::{Opened, Opener};
 
 impl Opener<'_> {
-    /// After a crash, recovery cannot always tell an interrupted write at the log's end from damage to
-    /// acknowledged records. If the end is doubtful in this way, fetches the records that another member has from there
-    /// on, up to the end of the file. Does not wait for absent members, because any killed process can leave such a
-    /// tail.
+    /// After a crash, recovery cannot always tell an interrupted write at the log's end from damage to acknowledged
+    /// records. In that case this fetches the records from the doubtful offset to the end of the file, if another
+    /// member has them. Does not wait for absent members, because any killed process can leave such a tail.
     pub(super) fn patch_for_suspect_tail(&self, store: &Store) -> Option<Patch> {
         let DoubtfulEnd { at, epoch } = DoubtfulEnd::of(store, self.store_config.role)?;
         let log = store.log();
@@ -56,7 +55,7 @@ impl Opener<'_> {
                     .iter()
                     .any(|patch| part.log_range().contains(&patch.at))
             });
-            // Turn to the journal's gaps only when none of those ranges can be patched.
+            // Turn to the journal's gaps only when no damaged range can be patched.
             let is_for_journal = patches.is_empty();
             if is_for_journal {
                 patches = self.patches_for_journal(&opened);
@@ -122,9 +121,9 @@ impl Opener<'_> {
         Ok(patches)
     }
 
-    /// Patches for the journal's gaps. These can lie in ranges that recovery did not scan, or that were declared lost.
-    /// If only a record's consume queue entry is wrong, the patch is the local record itself: writing it makes the next
-    /// open rescan the log from there.
+    /// Patches for the journal's gaps. A gap can lie in a range that recovery did not scan, or that was given up. If
+    /// only a record's consume queue entry is wrong, the patch is the local record itself. After it is written,
+    /// reopening the store rescans the log from there.
     fn patches_for_journal(&self, opened: &Opened) -> Vec<Patch> {
         let mut members = LazyCell::new(|| self.repair_sources(&opened.store));
         let mut tail_sources = LazyCell::new(|| self.sources_for_lost_tail(&opened.store));
@@ -152,8 +151,8 @@ impl Opener<'_> {
     }
 
     /// The members from which records past the end of the local log may be fetched. A slave may use only members in its
-    /// own last epoch. Records of a later master would contradict the slave's epoch history, so its log would be
-    /// truncated and copied again at each start.
+    /// own last epoch. Records of a later master would contradict the slave's epoch history, and the slave's log would
+    /// then be truncated and copied again at each start.
     fn sources_for_lost_tail<'s>(&'s self, store: &'s Store) -> RepairSources<'s> {
         let mut members = self.repair_sources(store);
         if self.store_config.role == StoreRole::Slave

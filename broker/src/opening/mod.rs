@@ -5,8 +5,8 @@
 //! the first applicable step is taken:
 //!
 //! 1. The damaged records are copied from another member of the set (`copies`).
-//! 2. The broker continues without them if an operator has accepted their loss (`repair`), or if they are only messages
-//!    and no member has them.
+//! 2. The broker continues without these records if an operator has accepted their loss (`repair`), or if they are only
+//!    messages and no member has a copy.
 //! 3. A broker that may become a slave starts, and waits for another member.
 //! 4. Startup fails.
 
@@ -61,8 +61,8 @@ impl Opener<'_> {
         let gaps = opened.journal.gaps();
         let may_become_slave = config.is_slave() || config.store.enable_controller_mode;
         // A damaged range still awaits a copy, so this broker must not be master: new messages would take the queue
-        // offsets of the missing ones. If there are unaccepted gaps too, the more helpful error about them below is
-        // reported instead.
+        // offsets of the missing ones. If there are unaccepted gaps too, their error is reported below instead, because
+        // it is more helpful.
         if let Some(damaged_range) = opened.damaged_ranges().first_unrepaired()
             && (gaps.is_empty() || journal.log().are_accepted(&gaps))
         {
@@ -92,7 +92,8 @@ impl Opener<'_> {
             return Err(refusal);
         }
         // A log with epochs is replicated, so another member may yet repair it. From now on, let reads of damaged
-        // records wait for that. This was off so far, because rebuilding the tables had to skip such records.
+        // records wait for the repair. Until now they could not wait, because rebuilding the tables had to skip such
+        // records.
         if opened.store.log_store().epochs().is_some() {
             opened.damaged_ranges().let_readers_wait();
         }
@@ -142,8 +143,8 @@ impl Opener<'_> {
         let log = StoreLog::new(store.clone(), clock.clone(), Exports::open(root)?, root)?;
         let journal = Journal::open(log, Tables::empty(filters.into()))?;
         // A log that yields no tables is normal for a new store or one from RocketMQ. But here the JSON files were
-        // exported from a journal, so there once was one. Its snapshot may have been in log files that were deleted,
-        // which counts as a gap.
+        // exported from a journal, so the log once had a journal. Its snapshot may have been in log files that were
+        // deleted, which counts as a gap.
         if !journal.is_source_of_tables() && journal.log().exports.are_all_exported()? {
             journal.record_gap_if_snapshot_deleted();
         }
@@ -194,8 +195,8 @@ impl Opened {
     /// Closes the store. If it was recovered from a crash, it is not marked as clean, so that the next start still
     /// knows of the crash.
     fn close(self) -> Result<(), StoreError> {
-        // Opening as a master has begun a new epoch at the end of the log. Undo it, or older records that a repair
-        // appends there would be attributed to the new epoch.
+        // Opening as a master has begun a new epoch at the end of the log. Undo that, because a repair may append older
+        // records there, which must not count as part of the new epoch.
         internal::undo_unused_epoch(&self.store)?;
         if self.store.log_store().report().clean {
             self.store.close()

@@ -1,17 +1,17 @@
 //! Repairs `tables.archived` at startup, after records of the journal were lost.
 //!
-//! The table lists the range of archived offsets of each queue. If the record of a queue's latest upload is lost,
-//! that range ends too early, and later segments would record the wrong end. If it was the queue's only upload,
-//! consumers would silently skip its messages.
+//! The table lists the range of archived offsets of each queue. If the record of a queue's latest upload is lost, that
+//! range ends too early, and later segments would record the wrong end. If that was the queue's only upload, consumers
+//! would silently skip its messages.
 
 use minimq_store::Store;
 
 use crate::config::BrokerConfig;
 use crate::state::{ArchiveEdit, ArchivedTopic, Change, Tables, archive_retention_hours};
 
-/// Extends each queue's listed range up to its first local message, assuming that the messages which have left the
-/// commit log are in the archive. A queue without a range gets the start `UNKNOWN_START`; the topic's manifest in the
-/// archive later supplies the real start.
+/// Extends each queue's archived range up to the queue's first local message. This assumes that the messages which have
+/// left the commit log are in the archive. A queue without a range gets the start `UNKNOWN_START`; the topic's manifest
+/// in the archive later supplies the real start.
 pub(super) fn extend_archived_ranges(config: &BrokerConfig, store: &Store, tables: &Tables) {
     let mut topics = tables.archived.topics();
     topics.retain(|topic| tables.recorded_retention_hours(topic) > 0);

@@ -59,8 +59,9 @@ struct EncodedRegistration {
     bytes: Bytes,
     crc: i32,
     is_compressed: bool,
-    /// The `brokerId` of a slave that has left its topics out. The request must carry this id even if the broker has
-    /// become master since, or the name server would remove all its routes. The promotion registers again.
+    /// Set if a slave has left its topics out of the body: its `brokerId`. The request must carry this id even if the
+    /// broker has become master since. Otherwise the name server would remove all its routes. A new master registers
+    /// again anyway.
     slave_id: Option<i64>,
 }
 
@@ -175,7 +176,8 @@ impl Registrar {
                     full_body.clone(),
                 ));
             }
-            // Publish the last change that all responsive servers were sent, which wakes the requests that wait for it.
+            // Publish the number of the last change that was sent to all responsive servers. That wakes the requests
+            // that wait for this change.
             let sent_up_to = servers.sent_to_all(recent.total_count, now);
             self.registration
                 .registered
@@ -214,8 +216,8 @@ impl Registrar {
         }
     }
 
-    /// Returns when the connection to a name server has ended, and there is a new one. The name server has then
-    /// forgotten this broker, whether it was restarted or not.
+    /// Returns when the connection to a name server has ended and a new one is open. The name server has then forgotten
+    /// this broker, whether it was restarted or not.
     async fn wait_for_reconnect(self: Arc<Self>, server: String) -> String {
         if let Some(connection) = self.client.connection(&server) {
             connection.closed().await;
@@ -356,8 +358,8 @@ impl Registrar {
         }
     }
 
-    /// Updates the `order` flag of the `registered` topic, or of all topics, from the name server's list, which is
-    /// authoritative.
+    /// Updates the `order` flag of the `registered` topic, or of all topics if it is `None`. The name server's list of
+    /// ordered topics decides.
     fn apply_ordered_topics(
         self: &Arc<Self>,
         registered: Option<&TopicConfig>,
@@ -507,8 +509,8 @@ impl Registrar {
     }
 }
 
-/// If `brokerPermission` lacks read or write access, registers each topic with that permission instead of its own, and
-/// with default flags.
+/// If `brokerPermission` lacks read or write access, registers each topic with `brokerPermission` instead of the
+/// topic's own permission, and with default flags.
 fn mask_permissions(topics: &mut BTreeMap<String, FullTopic>, config: &BrokerConfig) {
     let permission = config.broker.broker_permission;
     if perm::is_readable(permission) && perm::is_writable(permission) {

@@ -12,8 +12,8 @@ use tokio::time::Instant;
 
 use crate::metadata::REGISTRATION_WAIT;
 
-/// How long a change waits for a name server that has never answered, as at startup. Longer than the usual
-/// `REGISTRATION_WAIT`.
+/// How long a request that changes a topic waits for a name server that has never answered, as at startup. Longer than
+/// the usual `REGISTRATION_WAIT`.
 pub(super) const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The backoffs before a name server that did not answer is called again. When they are used up, only the periodic
@@ -77,9 +77,9 @@ impl NameServers {
         }
     }
 
-    /// Marks calls as started, and returns the name servers to call: those without a running call that lack changes or
-    /// are due for a retry. Each comes with the number of changes that it lacks, or `None` if it needs the whole table
-    /// anyway.
+    /// Returns the name servers to call, and marks their calls as started. A server is called if it has no running
+    /// call, and lacks changes or is due for a retry. Each comes with the number of changes that it lacks, or `None` if
+    /// it needs the whole table anyway.
     pub(super) fn start_due_calls(
         &mut self,
         latest_change: u64,
@@ -134,8 +134,8 @@ impl NameServers {
         }
     }
 
-    /// Marks the name servers whose answer is overdue as unresponsive. Then returns the last change that all responsive
-    /// ones were sent, or `latest_change` if none is responsive.
+    /// Marks the name servers whose answer is overdue as unresponsive. Then returns the last change that was sent to
+    /// all responsive servers, or `latest_change` if none is responsive.
     pub(super) fn sent_to_all(&mut self, latest_change: u64, now: Instant) -> u64 {
         for server in self.0.values_mut() {
             server.is_unresponsive |= server.wait_deadline().is_some_and(|at| at <= now);

@@ -1,13 +1,12 @@
 //! Periodically expires the messages of topics that have their own retention time (the `reserve.time` attribute). The
-//! messages may be on the local disk or in the archive (tiered storage).
+//! messages may be on the local disk or in the archive.
 //!
-//! Each round computes a topic's *cutoff*, the current time minus its retention. It then raises the topic's *low
-//! watermark*, below which messages are hidden, to the first message stored at or after the cutoff. Only a master does
-//! this. It writes each new watermark to the journal (the metadata records in the commit log), from which its slaves
-//! apply it.
+//! Each round computes a topic's *cutoff*, the current time minus its retention. It then raises the topic's low
+//! watermark to the first message stored at or after the cutoff. Only a master does this. Its slaves get each new
+//! watermark through the journal.
 //!
-//! An archived topic also has a *recorded retention* in the broker's metadata, which only an admin request can shorten.
-//! If that is longer than `reserve.time`, it applies instead.
+//! If an archived topic's recorded retention is longer than its `reserve.time`, the recorded retention applies. Only an
+//! admin request can shorten it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +21,7 @@ use crate::state::{AgeCalculator, Change, LowWatermark, Ownership, topic_retenti
 
 use super::{Retention, count_below};
 
-/// How soon a changed `reserve.time` or a new role is noticed, and a failure is tried again.
+/// How soon a changed `reserve.time` or a new role is noticed, and how soon a failed round is retried.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const MINUTE_MS: i64 = 60_000;
 const HOUR_MS: i64 = 60 * MINUTE_MS;
@@ -113,8 +112,8 @@ impl Retention {
         self.log.expiry_clock.suspension_reason().or_else(failure)
     }
 
-    /// The topics that have a `reserve.time`, each with its retention in hours: the attribute, or the retention
-    /// recorded for its archived messages if that is longer.
+    /// The topics that have a `reserve.time`, each with its retention in hours. That is the attribute's value, or the
+    /// recorded retention if that is longer.
     pub(crate) fn reserve_times(&self) -> impl Iterator<Item = (String, i64)> {
         let mut names = self
             .topics
@@ -140,10 +139,11 @@ impl Retention {
     }
 
     /// Whether this store was restored from a backup. Retention times may have been raised since the backup, so
-    /// archived topics do not expire until an operator runs `mqadmin archive adopt`.
+    /// archived topics do not expire until an operator confirms with `mqadmin archive adopt` that this store owns the
+    /// archive.
     fn is_restored(&self) -> bool {
-        // A restore leaves a flag file, which is removed once the journal has recorded the restore. Checking in that
-        // same order cannot miss both.
+        // A restore leaves a marker file, which is removed once the journal has recorded the restore. So check the file
+        // first, and then the journal: in that order, one of the two shows the restore.
         self.log
             .config()
             .store
@@ -160,18 +160,17 @@ impl Retention {
 
     /// Runs one round of expiry over the topics of a tier. Blocks on the disk or the archive.
     pub(crate) fn expire(&self, tier: Tier) {
-        // Skip the round if metadata cannot be written. Also skip it while a new master is still restoring or indexing
-        // the end of its log: its queues lack messages, so the search for the cutoff would be unreliable.
+        // Skip the round if metadata cannot be written. Also skip it while a new master is still restoring or
+        // dispatching the end of its log: its queues lack messages, so the search for the cutoff would be unreliable.
         if self.log.check_changes_allowed().is_err() || self.log.awaits_messages() {
             return;
         }
-        // Skip the round until this broker has applied the latest cluster-wide settings, which may have longer
-        // retention times.
+        // Skip the round until this broker has caught up with the catalog, which may have longer retention times.
         if !self.log.catch_up.is_current() {
             return;
         }
-        // Message ages depend on the wall clock, which can jump. `ages` checks the clock, and returns the current time
-        // with corrections for the known jumps. If the check fails, expiry is suspended, and `problem` reports why.
+        // `ages` checks the wall clock, and returns the current time with corrections for its known jumps. If the check
+        // fails, expiry is suspended, and `problem` reports why.
         let Ok(ages) = self.log.expiry_clock.ages() else {
             return;
         };
@@ -195,7 +194,8 @@ impl Retention {
                 return;
             }
             let cutoff_ms = oldest_kept_ms(&ages, hours);
-            // Skip the topic if its cutoff is still in the same minute (for the archive, hour) as at its last expiry.
+            // Skip the topic if its cutoff is still in the same minute as last time, or for the archive in the same
+            // hour.
             if let Some(&previous_cutoff_ms) = last.cutoffs_ms.get(&topic)
                 && is_same_period(tier.period_ms(), previous_cutoff_ms, cutoff_ms)
             {

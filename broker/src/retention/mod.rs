@@ -1,7 +1,7 @@
 //! Per-topic retention. All topics share the commit log, so a topic's messages are removed by raising its low
-//! watermark, below which readers see nothing. That happens when messages are older than the topic's `reserve.time`
-//! (expiry), and when an operator purges them. A watermark is a log offset with each queue's first visible offset, and
-//! is written to the journal: the broker's metadata records, which are part of the commit log.
+//! watermark. That happens when messages are older than the topic's `reserve.time` (expiry), and when an operator
+//! purges them. A watermark consists of a log offset and each queue's first visible offset, and is written to the
+//! journal.
 //!
 //! | module | what |
 //! |---|---|
@@ -36,13 +36,13 @@ pub(crate) struct Retention {
     pub(crate) metadata: Arc<Metadata>,
     pub(crate) positions: Arc<Positions>,
     pub(crate) stopping: CancellationToken,
-    /// The last round of expiry, for local messages and for those in the archive (tiered storage).
+    /// The last round of expiry, for local messages and for those in the archive.
     pub(crate) rounds: Mutex<BTreeMap<Tier, expiry::Round>>,
 }
 
 impl Retention {
-    /// Removes all of a topic's messages, or those stored before `before_ms`. Returns the change whose durability to
-    /// await, and the number of messages. May wait for the archive.
+    /// Removes all of a topic's messages, or those stored before `before_ms`. Returns the change to wait for, and the
+    /// number of removed messages. May wait for the archive.
     pub(crate) fn purge(
         &self,
         topic: &str,
@@ -54,12 +54,13 @@ impl Retention {
             return Err(Refusal::no_topic(topic));
         }
         let (_, count) = self.remove(topic, before_ms, &Corrections::default())?;
-        // The archive (tiered storage) keeps the messages below the watermark recoverable for a grace period. A purge
-        // must be final, so `record_purge` ends that: for all of them with `None`, or only for those before a time.
+        // The archive keeps the messages below the watermark recoverable for a grace period. A purge must be final, so
+        // `record_purge` ends that period. With `None` it does so for all these messages, and otherwise only for those
+        // before the given time.
         //
-        // If this purge has raised the watermark, all of them are meant. If it has removed nothing, expiry may already
-        // have raised the watermark past `before_ms`. The messages after that time have only expired, and must stay
-        // recoverable.
+        // If this purge has raised the watermark, it covers all messages below the watermark. If it has removed
+        // nothing, expiry may already have raised the watermark past `before_ms`. The messages after that time have
+        // only expired, and must stay recoverable.
         let purged_only_before_ms = if count == 0 { before_ms } else { None };
         let change = self.log.record_purge(topic, purged_only_before_ms)?;
         tracing::info!(topic, before_ms, count, "topic purged");
@@ -67,7 +68,7 @@ impl Retention {
     }
 
     /// Raises a topic's low watermark to `before_ms`, or past all messages. `corrections` adjusts store times for known
-    /// clock jumps. Returns the change whose durability to await, and the number of removed messages.
+    /// clock jumps. Returns the change to wait for, and the number of removed messages.
     fn remove(
         &self,
         topic: &str,
@@ -75,8 +76,8 @@ impl Retention {
         corrections: &Corrections,
     ) -> Result<(PendingChange, i64), Refusal> {
         // The search for the watermark runs without the journal's lock (`writer`), so the topic may be deleted
-        // meanwhile. Remember the log's end, to detect a deletion after that offset. Taking the lock for this moment
-        // ensures that no deletion is half done.
+        // meanwhile. Remember the log's end, to detect a deletion after that offset. Read the end under the lock, so
+        // that no deletion is half done.
         let log_end_before = self.log.writer().map(|_writer| self.log.end())?;
         let low_watermark = match before_ms {
             Some(time_ms) => self.watermark_at(topic, time_ms, corrections)?,
@@ -116,7 +117,7 @@ impl Retention {
     }
 }
 
-/// How many messages a topic loses if its low watermark is raised to this one.
+/// How many messages a topic would lose if its low watermark were raised to `low_watermark`.
 pub(crate) fn count_below(store: &Store, topic: &str, low_watermark: &LowWatermark) -> i64 {
     let removed =
         |(&id, first): (&i32, &i64)| (first - store.reader().min_offset(topic, id).get()).max(0);

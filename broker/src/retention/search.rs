@@ -1,14 +1,11 @@
-//! Converts a retention cutoff time into a topic's low watermark: the commit log offset and the queue offsets below
-//! which messages are hidden as expired. Searches the local log and the archive, whose *segments* hold older messages
-//! in object storage.
+//! Converts a retention cutoff time into a topic's low watermark, by searching the local log and the archive.
 //!
 //! With a correct clock, one binary search by store time in each queue would do. Two further searches keep a wrong
 //! clock from expiring messages early. Each can only lower the result:
 //!
 //! - If the clock was set back, the times are not sorted. With the times 1, 8, 2, 3, 9 and the cutoff 5, a binary
 //!   search can end at 9 and expire 8. `first_unexpired` looks for such a message.
-//! - `Corrections` name the parts of the log that are known to be younger than their store times say. If there are any,
-//!   `partition_point` repeats the search with the corrected times.
+//! - If the log has corrections, `partition_point` repeats the search with the corrected times.
 
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
@@ -51,8 +48,8 @@ impl Retention {
         // the consume queues have every message below it.
         let dispatched = self.store.dispatcher().position();
         let mut below = dispatched.min(self.store.log().dispatch_limit()).get();
-        // The store times of messages that must be kept even if expired ones follow them. Times in the future do not
-        // count.
+        // A message with a store time in this range must be kept, even if expired messages follow it. Times in the
+        // future do not count.
         let unexpired = time_ms..=self.clock.now_ms();
         let mut expired_ranges = Vec::new();
         // Phase 1: find each queue's expired prefix, and lower the log offset `below` to the earliest message that any
@@ -64,7 +61,7 @@ impl Retention {
             let mut first_kept = self.message_from(topic, id, start)?;
             if first_kept.as_ref().is_some_and(is_expired) {
                 // Binary-search for the end of the expired prefix. Then move that end back to any earlier message that
-                // must be kept, judged first by its store time and then by its corrected time.
+                // must be kept, judging messages first by their store times and then by their corrected times.
                 end = self
                     .positions
                     .first_offset_at_or_after(topic, id, time_ms)?;
@@ -87,14 +84,15 @@ impl Retention {
             below = unexpired_segment.from;
         }
         // A slave may still have messages that this broker has already deleted from its log. If the log's first message
-        // has expired, so have those, and the watermark must hide them on the slave.
+        // has expired, those deleted messages have expired too, and the watermark must hide them on the slave.
         let log_begins_ms = self.store.reader().earliest_time_of_all()?;
         let log_start = self.store.log().min_offset().get();
         let have_deleted_messages_expired = log_begins_ms
             .is_some_and(|begins_ms| is_expired_at(log_start, begins_ms))
             && log_start <= below;
         // Phase 2: convert `below` into each queue's first kept offset. That may keep some expired messages, since one
-        // log offset applies to all queues. Name only the queues in which it hides messages, here or on a slave.
+        // log offset applies to all queues. List only the queues in which the watermark hides messages, here or on a
+        // slave.
         let mut first_offsets = BTreeMap::new();
         for (id, offsets) in expired_ranges {
             let first = self.partition_point(topic, id, offsets.clone(), |message| {
@@ -115,8 +113,8 @@ impl Retention {
     }
 
     /// The first of `offsets` whose store time is in `unexpired`, or `offsets.end`. Walks from the start in growing
-    /// steps, and so needs no sorted times. It can miss a run of unexpired messages only if the run is short compared
-    /// with the expired messages before it.
+    /// steps, and so needs no sorted times. It can miss a run of unexpired messages only if that run is much shorter
+    /// than the run of expired messages before it.
     fn first_unexpired(
         &self,
         topic: &str,

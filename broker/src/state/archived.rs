@@ -1,4 +1,4 @@
-//! The table of what the archive holds of each topic.
+//! The archive table, which says what the archive holds of each topic.
 //!
 //! A segment goes through these stages:
 //!
@@ -25,27 +25,27 @@ use super::low_watermarks::LowWatermark;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct ArchivedTopic {
     /// The topic's retention in the archive; 0 if it is not archived. This value stays in effect if the topic attribute
-    /// or the broker setting gets lost, as under RocketMQ 4.9.8 or on a replica with another configuration.
+    /// or the broker setting gets lost. That can happen while RocketMQ 4.9.8 runs the store, or on a replica with
+    /// another configuration.
     pub(crate) hours: i64,
-    /// In log order, without overlaps; a segment's `from..to` are commit log offsets. Expired segments stay listed,
-    /// below the low watermark, for `archiveGraceMillis`.
+    /// In log order, without overlaps; a segment's `from..to` are commit log offsets. Expired segments stay listed for
+    /// `archiveGraceMillis`.
     pub(crate) segments: Arc<Vec<Segment>>,
-    /// The first and the next archived offset of each queue. The low watermark may be above the first.
+    /// The range of archived offsets of each queue. The low watermark may be above its start.
     pub(crate) queues: BTreeMap<i32, Range<i64>>,
     /// Messages below this log offset are not uploaded any more.
     pub(crate) skipped_to: i64,
-    /// How many messages are missing from the archive: they were damaged, were deleted from a full disk before their
-    /// upload, or were in missing segments that an operator gave up.
+    /// How many messages are missing from the archive: they were damaged, or deleted from a full disk before their
+    /// upload, or an operator has given up their missing segments.
     pub(crate) lost: i64,
     /// The offsets of the lost messages, which readers skip.
     pub(crate) losses: Losses,
-    /// Segments whose objects are to be deleted, by upload id. They outlast the topic.
+    /// Segments whose objects are to be deleted, by upload id. They stay here even after the topic is deleted.
     pub(crate) retired: BTreeMap<u64, Segment>,
-    /// The limit of purged messages, below which the low watermark cannot be lowered. `None` if the limit is unknown,
-    /// so that the watermark cannot be lowered at all: release 0.1.3 does not distinguish purges from expiry.
+    /// How far purges have reached. The low watermark cannot be lowered below this. `None` if the limit is unknown,
+    /// because release 0.1.3 does not distinguish purges from expiry. The watermark then cannot be lowered at all.
     pub(crate) purged: Option<LowWatermark>,
-    /// The range of the log in which a restore has dropped the topic's messages from the queues, because the archive
-    /// has them.
+    /// The range of the log whose messages a restore has removed from the topic's queues, because the archive has them.
     pub(crate) restored: Option<Range<i64>>,
 }
 
@@ -54,7 +54,7 @@ impl ArchivedTopic {
     /// instead.
     pub(crate) const UNKNOWN_START: i64 = -1;
 
-    /// The log offset from which the next segment takes messages.
+    /// The log offset at which the next segment begins.
     pub(crate) fn end(&self) -> i64 {
         let listed = self.segments.last().map_or(0, |last| last.to);
         listed.max(self.skipped_to)
@@ -77,8 +77,7 @@ impl ArchivedTopic {
     /// to record.
     ///
     /// Expiry may have raised `watermark` beyond the time up to which the operator has purged. That time is then given
-    /// as `before_ms`, and the edit ends with the last segment that begins before it, so that later segments stay
-    /// recoverable.
+    /// as `before_ms`. The edit covers only the segments that begin before it, so that later segments stay recoverable.
     pub(crate) fn purge_edit(
         &self,
         mut watermark: LowWatermark,

@@ -18,7 +18,7 @@ use crate::base::RwLock;
 pub(crate) struct CatalogCopy {
     content: RwLock<CopyContent>,
     may_refuse_sends: AtomicBool,
-    /// Whether the copy has the fence. The store reads this flag too.
+    /// Whether the copy contains a fence. The store reads this flag too.
     pub(crate) is_fenced: Arc<AtomicBool>,
 }
 
@@ -137,7 +137,7 @@ impl CatalogCopy {
             }
             CatalogCopyEdit::Complete(version) => content.version = Some(version),
             CatalogCopyEdit::Clear => {
-                // Empty the copy, and put the broker configuration keys back without a catalog revision (`ABSENT`).
+                // Empty the copy, but keep the broker keys, without a catalog revision (`ABSENT`).
                 for (name, entry) in std::mem::take(content).broker_keys {
                     content.insert(Entry::new(
                         Kind::BrokerKey.key(&name),

@@ -27,7 +27,7 @@ pub(crate) struct ActiveAttachment {
     /// Runtime stats. The fields `attachment` and `mismatches` stay empty here; `to_body` fills them in.
     pub(crate) stats: Mutex<AttachedFilter>,
     pub(crate) mismatches: Mutex<Mismatches>,
-    /// Messages read for each message that the filter kept, in its last batch. At least 1.
+    /// How many messages the filter read for each one that it kept, in its last batch. At least 1.
     pub(crate) read_per_kept: AtomicUsize,
     /// Whether a filter server has reported that the module does not read message bodies.
     pub(crate) ignores_bodies: AtomicBool,
@@ -42,7 +42,7 @@ impl ActiveAttachment {
         self.module.is_empty() && self.attachment.expression().is_none()
     }
 
-    /// The lock that is held while a filter server gets the module, so that the pulls of many queues send it once.
+    /// The lock that is held while a filter server gets the module, so that concurrent pulls send it only once.
     pub(crate) fn load_lock(&self, connection: u64) -> Arc<tokio::sync::Mutex<()>> {
         let mut locks = self.load_locks.lock();
         locks.retain(|_, lock| lock.strong_count() > 0);
@@ -69,6 +69,7 @@ pub(crate) fn push_filter_note(notes: &mut Vec<FilterNote>, text: &str, now_ms: 
 struct Content {
     /// Each version with its module, by filter name and version number.
     versions: BTreeMap<(String, i32), (FilterVersion, Bytes)>,
+    /// The attachments, by group and topic.
     attached: BTreeMap<String, BTreeMap<String, Arc<ActiveAttachment>>>,
     /// The bytes received so far of the module that is being deployed.
     pending_module: Vec<u8>,
@@ -89,8 +90,8 @@ impl DeployedFilterTable {
             .store(!content.attached.is_empty(), Ordering::SeqCst);
     }
 
-    /// Adds the bytes at offset `at` of the module being deployed. Offset 0 discards the rest of an unfinished
-    /// deployment.
+    /// Adds the bytes at offset `at` of the module being deployed. A part at offset 0 discards the parts of an
+    /// unfinished deployment.
     pub(crate) fn add_part(&self, at: usize, bytes: &[u8]) {
         self.change(|content| {
             content.pending_module.truncate(at);

@@ -4,12 +4,12 @@ use minimq_journal::{Change, DroppedTopic};
 
 use super::nested_map::NestedMap;
 
-/// By group and topic.
+/// The topics that each group has dropped, by group and topic.
 #[derive(Debug, Default)]
 pub(crate) struct DroppedTopics(NestedMap<DroppedTopic>);
 
 impl DroppedTopics {
-    /// The sum of the group's offsets when it dropped the topic; `None` if it has not dropped it.
+    /// The sum of the group's offsets when it dropped the topic; `None` if the group has not dropped the topic.
     pub(crate) fn offset_sum(&self, group: &str, topic: &str) -> Option<i64> {
         self.0.get(group, topic)?.offset_sum
     }

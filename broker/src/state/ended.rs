@@ -25,7 +25,7 @@ impl EndedTransactions {
         self.0.lock().insert(range);
     }
 
-    /// Limits the memory used for transactions below `min_offset`, whose first half messages have been deleted. A later
+    /// Limits the memory used for transactions below `min_offset`. Their first half messages have been deleted. A later
     /// copy of such a message may still exist and must not be committed again, so the newest `MAX_OLD_RANGES` of these
     /// ranges are kept.
     pub(crate) fn forget_below(&self, min_offset: i64) {

@@ -1,5 +1,4 @@
-//! The table of the log's latest forks: the points at which it went on after a restore, a power cut or an election had
-//! lost its end.
+//! The table of the log's latest forks. A fork follows a restore, a power cut, or an election that has lost messages.
 
 use minimq_journal::Fork;
 

@@ -92,8 +92,9 @@ impl InFlightTable {
         }
         entry.version = fastrand::u64(1..);
         content.pending.add(&group, pending_delta);
-        // Set the consumer offsets while still holding the lock. Otherwise a reader could see a queue whose lowest
-        // offset differs from the consumer offset, and would conclude that the queue's in-flight state is outdated.
+        // Set the consumer offsets while still holding the lock. Otherwise a reader could see a consumer offset that
+        // differs from the queue's lowest unacknowledged offset, and would conclude that the queue's in-flight state is
+        // outdated.
         offsets.set_persisted(&group, &topic, &consumer_offsets);
     }
 

@@ -9,10 +9,10 @@ use minimq_journal::{PendingRun, Step};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReceiptStatus {
-    /// The last delivery of a pending message.
+    /// The handle belongs to the last delivery of a pending message.
     Current(PendingRun),
     Ended,
-    /// The message was handed out again.
+    /// The message has been delivered again since.
     Stale,
     /// The message was not delivered, or a reset or a failover has made the broker forget the delivery.
     Unknown,
@@ -23,7 +23,8 @@ pub(crate) struct InFlightQueue {
     cursor: i64,
     /// The pending runs, keyed by their first offset.
     runs: BTreeMap<i64, PendingRun>,
-    /// Due time and first offset of each run that no earlier message of its message group holds back.
+    /// The runs that can be delivered when they are due, as (due time, first offset). Lacks the runs that wait for an
+    /// earlier message of their message group.
     due: BTreeSet<(i64, i64)>,
     /// (Message group hash, offset) of each ordered run.
     by_message_group: BTreeSet<(u32, i64)>,
@@ -43,7 +44,7 @@ impl InFlightQueue {
         self.cursor
     }
 
-    /// The first offset that is not ended.
+    /// The offset of the first message that has not ended.
     pub(crate) fn consumer_offset(&self) -> i64 {
         self.runs
             .first_key_value()
@@ -70,7 +71,7 @@ impl InFlightQueue {
             .map(move |(start, run)| (*start..end.min(start + i64::from(run.len)), *run))
     }
 
-    /// The runs that may be handed out, those that have waited longest first.
+    /// The runs that may be delivered now, in the order of their due times.
     pub(crate) fn due(&self, now_ms: i64) -> impl Iterator<Item = (i64, PendingRun)> {
         self.due_within(i64::MIN..now_ms)
     }
@@ -111,7 +112,7 @@ impl InFlightQueue {
             Some(run) if run.delivered_ms == 0 => ReceiptStatus::Unknown,
             Some(run) if pop_ms < run.delivered_ms => ReceiptStatus::Stale,
             // The handle is newer than this message's last delivery. It may belong to another message that had this
-            // offset before a topic deletion or a failover, and was delivered by a clock that ran ahead.
+            // offset before a topic deletion or a failover, if the clock was ahead when that message was delivered.
             Some(run) if pop_ms > run.delivered_ms => ReceiptStatus::Unknown,
             Some(run) => ReceiptStatus::Current(run),
             None if (0..self.cursor).contains(&offset) => ReceiptStatus::Ended,

@@ -52,8 +52,8 @@ impl QueueLocks {
             .is_some_and(|locks| locks.contains_key(queue))
     }
 
-    /// Those of `queues` that the client could newly lock: they are unlocked, or another client's lock has expired, or
-    /// `has_left` returns true for that client's id.
+    /// Those of `queues` that the client could newly lock. Such a queue is unlocked, or it is locked by another client
+    /// whose lock has expired or for whom `has_left` returns true.
     pub(crate) fn lockable_by(
         &self,
         group: &str,

@@ -22,8 +22,7 @@ impl Content {
 }
 
 impl LowWatermarks {
-    /// A counter of the changes to this table. It is not monotonic across `swap`, which brings in the other table's
-    /// count.
+    /// A counter of the changes to this table. It can go down at a `swap`, which brings in the other table's count.
     pub(crate) fn revision(&self) -> u64 {
         self.0.read().revision
     }

@@ -1,6 +1,6 @@
-//! Counts *mismatches*: cases in which a consumer group's filter expression refers to a property that a message lacks,
-//! or to a value of the wrong type. Filter servers report them for each batch. This file sums up the reports and
-//! derives a warning for operators.
+//! Counts *mismatches*. A mismatch occurs when a group's filter expression refers to a property, and a message lacks
+//! that property or has a value of the wrong type. Filter servers report them for each batch. This file sums up the
+//! reports and derives a warning for operators.
 
 use minimq_protocol::internal::sql::MismatchReport;
 

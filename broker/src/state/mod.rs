@@ -2,8 +2,8 @@
 //! here. Nothing in this module writes to the log.
 //!
 //! Most tables have two methods in common. `snapshot_items` (or `changes`) yields the changes that rebuild the table,
-//! and `Tables::snapshot` says why it reads lazily. `swap` exchanges the content with that of a table which no other
-//! thread may be using.
+//! and reads the table lazily (see `Tables::snapshot`). `swap` exchanges the contents of two tables. No other thread
+//! may be using the second one.
 
 mod account_quotas;
 mod ages;

@@ -28,8 +28,8 @@ pub struct OffsetTable {
 }
 
 /// Commits that a slave receives while its master is unreachable. They are kept apart from the table, which mirrors the
-/// master's. They are discarded when the slave's commit log no longer ends at `log_end`, since replication has then
-/// resumed.
+/// master's table. They are discarded when the slave's commit log no longer ends at `log_end`, since replication has
+/// then resumed.
 #[derive(Debug, Default)]
 struct SlaveCommits {
     log_end: i64,

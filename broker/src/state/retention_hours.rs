@@ -22,8 +22,8 @@ impl Tables {
             .unwrap_or(0)
     }
 
-    /// The retention requested by `reserve.time` or `deadLetterReserveTime`; without either, the longer of
-    /// `fileReservedTime` and a retry topic's inherited retention.
+    /// The retention requested by `reserve.time` or `deadLetterReserveTime`. Without either it is `fileReservedTime`,
+    /// or the retention that a retry topic inherits if that is longer.
     pub(crate) fn configured_retention_hours(
         &self,
         config: &BrokerConfig,
@@ -65,7 +65,7 @@ impl Tables {
         }
     }
 
-    /// The longest retention among the archived topics that the retry topic's consumer group reads. `None` if
+    /// The retention that a retry topic inherits: the longest among the archived topics that its group reads. `None` if
     /// `retry_topic` is not a retry topic, or the group reads no other topic.
     fn inherited_hours(&self, config: &BrokerConfig, retry_topic: &str) -> Option<i64> {
         let topics = self

@@ -6,10 +6,10 @@ use minimq_journal::{Change, Seek};
 
 use super::nested_map::NestedMap;
 
-/// The most queue ids in one change, so that it fits into the smallest log file.
+/// Maximum number of queue ids in one change, so that the change fits into the smallest log file.
 const IDS_PER_CHANGE: usize = 64;
 
-/// By group and topic.
+/// The queues with a pending seek, by group and topic.
 #[derive(Debug, Default)]
 pub(crate) struct Seeks(NestedMap<Seek>);
 
@@ -55,7 +55,7 @@ impl Seeks {
     }
 }
 
-/// A seek as changes of limited size.
+/// Splits a seek into changes of limited size.
 pub(crate) fn seek_changes(seek: &Seek) -> Vec<Change> {
     let part = |ids: &[i32]| Seek {
         group: seek.group.clone(),

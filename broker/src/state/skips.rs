@@ -1,4 +1,5 @@
-//! The messages that groups have passed without getting them, so that a search does not call them consumed.
+//! The table of *skips*: messages that a group's offset has jumped over. It keeps a search from reporting them as
+//! consumed.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +8,7 @@ use minimq_journal::{Change, Jumps, QueueJump};
 use super::nested_map::NestedMap;
 use super::ranges::Ranges;
 
-/// The most jumps in one change, so that it fits into the smallest log file.
+/// Maximum number of jumps in one change, so that the change fits into the smallest log file.
 const JUMPS_PER_CHANGE: usize = 8;
 
 #[derive(Clone, Debug, Default)]
@@ -82,7 +83,7 @@ impl Skips {
     }
 }
 
-/// Jumps as changes of limited size.
+/// Splits jumps into changes of limited size.
 pub(crate) fn jump_changes((group, topic): (&str, &str), jumps: &[QueueJump]) -> Vec<Change> {
     let part = |queues: &[QueueJump]| Jumps {
         group: group.to_owned(),

@@ -24,7 +24,7 @@ pub trait Item: Clone + Debug + Send + Sync + 'static {
     /// Parses a whole table from RocketMQ's JSON format.
     fn read(json: &[u8]) -> Result<(DataVersion, Entries<Self>), BodyError>;
 
-    /// Removes the attributes that an admin request would be refused for. Returns an error for each.
+    /// Removes the attributes that would be refused in an admin request. Returns an error for each.
     fn remove_unsupported(extras: &mut Self::Extras) -> Vec<AttributeError>;
 }
 
@@ -42,7 +42,8 @@ struct Content<V: Item> {
     history: History,
 }
 
-/// The latest changes of a table. They are counted apart from its version, which several changes can share.
+/// The latest changes of a table. They have their own counter, because several changes can share one version of the
+/// table.
 #[derive(Debug, Default)]
 struct History {
     change_count: u64,
@@ -172,8 +173,8 @@ impl<V: Item> Table<V> {
 
     /// For a reader that caches something about the items: the names that it has to look up again. Advances `cursor`.
     ///
-    /// These are the items that were set or removed since `cursor`. If those are not known, returns all names in the
-    /// table, and the `cached` ones too, because their items may have been removed.
+    /// These are the items that were set or removed since `cursor`. If the history does not reach back that far,
+    /// returns all names in the table. It then adds the `cached` names, because their items may have been removed.
     pub(crate) fn names_to_refresh<'c>(
         &self,
         cursor: &mut ChangeCursor,

@@ -1,4 +1,5 @@
-//! All tables of a broker: applies each change to its tables, and turns the tables back into changes for a snapshot.
+//! All tables of a broker: applies each change to the tables that it concerns, and turns the tables back into changes
+//! for a snapshot.
 
 use std::sync::Arc;
 
@@ -87,7 +88,7 @@ impl Tables {
             Change::Topic(version, topic) => self.topics.set(version, topic),
             Change::TopicDeleted(version, topic) => {
                 self.topics.remove(version, &topic);
-                // A new topic starts at offset 0. Offsets of the old one would be beyond its end.
+                // A new topic of this name starts at offset 0, so the old topic's offsets would lie beyond its end.
                 self.offsets.remove_topic(&topic);
                 self.late_starts.remove_topic(&topic);
                 self.dropped_topics.remove_topic(&topic);
@@ -241,7 +242,7 @@ impl Tables {
             .chain(self.archived.snapshot_items(max_queues))
             .chain(groups)
             // Applying POP state also sets the group's consumer offsets. If the group has since gone back to pulling,
-            // those are stale, so the offset table comes afterwards and overwrites them.
+            // these offsets are stale, so the offset table comes afterwards and overwrites them.
             .chain(self.in_flight.snapshot_items(max_queues))
             .chain(offsets)
             .chain(self.late_starts.snapshot_items())
@@ -276,9 +277,9 @@ impl Tables {
             .chain(self.timers.changes())
     }
 
-    /// Calls `read` with a group's POP state in a queue. Returns `None` if there is none, or if it is stale: its lowest
-    /// unacknowledged offset is not the group's consumer offset, so a pull consumer or a reset has moved that offset
-    /// since.
+    /// Calls `read` with a group's POP state in a queue. Returns `None` if there is no such state, or if it is stale.
+    /// It is stale once a pull consumer or a reset has moved the consumer offset away from the lowest unacknowledged
+    /// offset.
     pub(crate) fn with_in_flight_queue<R>(
         &self,
         (group, topic): (&str, &str),
@@ -331,9 +332,9 @@ impl Tables {
 
     /// Replaces the consumer offsets with those from a file, or from a master that keeps no journal.
     ///
-    /// Also clears `ended_transactions`. It lists the queue offsets of half messages, which the broker that wrote those
-    /// offsets may have assigned anew. Nothing is lost, because each ended transaction also has an op message in the
-    /// log.
+    /// Also clears `ended_transactions`. It lists queue offsets of half messages, and the broker that wrote `table` may
+    /// have reused these for other messages. Nothing is lost, because each ended transaction also has an op message in
+    /// the log.
     pub(crate) fn replace_offsets(&self, table: ConsumerOffsetWrapper) {
         self.offsets.replace_with(&OffsetTable::from_wrapper(table));
         self.ended_transactions.swap(&EndedTransactions::default());

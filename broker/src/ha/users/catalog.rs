@@ -6,7 +6,7 @@
 //! the catalog.
 //!
 //! The active users are replaced as a whole at each change. `applied_from_catalog` points to the last version that
-//! equalled the catalog's, so comparing pointers shows whether they have changed since.
+//! equalled the catalog's users. So comparing the two pointers shows whether the active users have changed since.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -22,8 +22,8 @@ impl ReplicatedUsers {
         self.state.lock().applied_from_catalog.ptr_eq(&active)
     }
 
-    /// Activates the catalog's users, but keeps passwords that an operator has edited in `users.json` until the broker
-    /// has submitted them to the catalog. Blocks on disk I/O.
+    /// Activates the catalog's users, except for passwords that an operator has edited in `users.json`. Those are kept
+    /// until the broker has submitted them to the catalog. Blocks on disk I/O.
     pub(crate) fn apply_catalog(&self, catalog: &Content) -> Result<(), String> {
         let mut state = self.state.lock();
         self.control.poll();
@@ -87,7 +87,7 @@ impl ReplicatedUsers {
 
     /// Whether replacing the `local` users of `users.json` with `new` could lose changes that the catalog never had.
     /// That is so if the file is invalid, if it was edited and differs from `new`, or if it is not from this catalog
-    /// and has operator-created users that `new` lacks.
+    /// and `new` lacks some of its operator-created users.
     fn may_have_local_changes(&self, local: &Users, new: &Users, catalog: &Content) -> bool {
         let is_not_from_catalog = local.revision_in(&catalog.version.id).is_none();
         self.control.trouble().is_some()

@@ -1,13 +1,13 @@
 //! Changes the ACL users on a master, as durably as a send.
 //!
-//! Admin tools may send the same request to a master and all its slaves, so one change can arrive several times. If it
-//! has replaced the sender's own password, the repeats even have an invalid signature, and should still succeed. A
+//! Admin tools may send the same request to a master and all its slaves, so one change can arrive several times. If the
+//! change has replaced the sender's own password, the repeats have an invalid signature, but should still succeed. A
 //! repeat of the last request is therefore recognised by its hash, in two steps:
 //!
 //! 1. `was_changed_by` compares only the hash that `begin_change` has recorded. A match lets the request reach its
 //!    handler even if access control refuses it.
-//! 2. There, `is_repeat` checks the record of `end_change`: the hash is the same, the change is recent, and the users
-//!    have not changed since. `change_local_users` then succeeds without applying the request again.
+//! 2. In the handler, `is_repeat` checks what `end_change` has recorded: the hash is the same, the change is recent,
+//!    and the users have not changed since. `change_local_users` then succeeds without applying the request again.
 //!
 //! A `request` of `None` never counts as a repeat. It stands for a request that tools do not send to each broker, or
 //! that cannot revoke a right.
@@ -59,8 +59,9 @@ impl ReplicatedUsers {
             .is_some_and(|last| last.is_repeated_by(request, &active))
     }
 
-    /// Records the request's hash, for `was_changed_by`. Call this before the change takes effect: it may replace the
-    /// sender's own password, and a repeat must then be recognised even though its signature is no longer valid.
+    /// Records the request's hash, for `was_changed_by`. Call this before the change takes effect: the change may
+    /// replace the sender's own password, and a repeat must then be recognised even though its signature is no longer
+    /// valid.
     pub(crate) fn begin_change(&self, request: Option<RequestHash>) {
         self.last_request
             .store(request.map_or(0, |hash| hash.0), Ordering::Release);

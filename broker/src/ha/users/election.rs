@@ -2,8 +2,8 @@
 //! from its configuration, it would lock out the real users, and accept an initial password that has since been
 //! changed.
 //!
-//! In a brand-new set, however, all brokers are like that, and one must be elected. So a broker is blocked only once an
-//! election result shows that the set has had a master (`set_had_master`). There are three checks:
+//! In a brand-new set, however, all brokers are new and empty, and one must be elected. So a broker is blocked only
+//! once an election result shows that the set has had a master (`set_had_master`). There are three checks:
 //!
 //! - `has_users_to_lead` decides whether the broker's heartbeats offer it for election.
 //! - `admit_election_result` ignores an election that the broker has won nevertheless.
@@ -25,7 +25,7 @@ impl Replication {
     }
 
     /// Examines the election result that the name servers have committed, and records whether the set has had a master.
-    /// Returns false if the result must be ignored, because it elects this broker although it lacks the users.
+    /// Returns false if the result must be ignored, because it elects this broker, which still lacks the users.
     pub(in crate::ha) fn admit_election_result(&self, committed: &CommittedSetState) -> bool {
         let Some(users) = self.users.as_ref().filter(|_| self.is_new_slave()) else {
             return true;
@@ -60,7 +60,7 @@ impl Replication {
     pub(in crate::ha) fn promotion_blocker(&self) -> Option<String> {
         let users = self.users.as_ref().filter(|_| self.is_new_slave())?;
         // An earlier release saved no revision of the users, so a long-standing member with an empty log can look new.
-        // Master epochs recorded in its store show that it already belongs to the set.
+        // The epochs in its store show that it already belongs to the set.
         let has_epochs = !epochs_of(&self.store).is_empty();
         let configured = self.config.get().users.configured_users().ok()?;
         (!has_epochs && configured.are_unchanged_in(&users.active())).then(|| {

@@ -1,6 +1,6 @@
-//! Protects local changes of `users.json` from being lost when replicated ACL users replace them. Those come from the
-//! master, or from the catalog. A revision file records which users were last replicated; a `users.json` with other
-//! changes is first quarantined as `users.json.kept-N`.
+//! Keeps local changes of `users.json` from being lost when ACL users from the master or the catalog replace them. A
+//! revision file records which users were last replicated; a `users.json` with other changes is first quarantined as
+//! `users.json.kept-N`.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -13,9 +13,9 @@ const QUARANTINE_PREFIX: &str = "users.json.kept-";
 
 /// Identifies the users that a broker has last sent to a slave, or received from a master.
 ///
-/// When a slave gets different users from its master, this tells it whether its own may be overwritten without a
-/// quarantined copy. They may if they still match `digest`, so that nobody has changed them here, and the incoming
-/// revision has a higher `number`.
+/// When a slave gets different users from its master, it may overwrite its own without quarantining them on two
+/// conditions. They still match `digest`, so nobody has changed them here. And the incoming revision has a higher
+/// `number`.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Revision {
     /// The first revision is 1. Each later number is at least the end offset of the master's commit log at the time it
@@ -29,7 +29,7 @@ impl Revision {
     ///
     /// After a failover, a slave may find that the new master lacks its log from some offset on. If `number` is at or
     /// above that offset, the master may lack these users too. The slave then calls this, so that they are quarantined
-    /// before the master's replace them.
+    /// before the master's users replace them.
     pub(super) fn unconfirmed(self) -> Self {
         Self {
             digest: "unconfirmed".to_owned(),

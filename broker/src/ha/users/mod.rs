@@ -5,15 +5,15 @@
 //!
 //! 1. The master stores a change in `users.json`, and then appends a *marker* to the log: a record that changes
 //!    nothing.
-//! 2. The master sends a slave the changed users before any log data that it has read after the change.
+//! 2. The master sends a slave the changed users before any data that it has read from the log after the change.
 //! 3. The slave stores the users before it appends or acknowledges that log data.
 //!
 //! So every broker that has the marker has the change. Waiting for slaves, the in-sync set and elections all depend
 //! only on the log, and need to know nothing of users. A slave always replaces all its users by the master's, which
 //! also undoes unconfirmed changes of a former master.
 //!
-//! The *active* users are those that access control enforces. Each state of them that a master sends has a *revision*
-//! number, derived from the end of its log at that time.
+//! The *active* users are those that access control enforces. Each version of the users that a master sends has a
+//! *revision* number, derived from the end of the master's log at that time.
 
 mod catalog;
 mod change;
@@ -185,8 +185,8 @@ impl Replication {
             .map(|path| files::quarantine_message(path, &users.active()))
     }
 
-    /// The name of the account that this broker signs its requests with, if the local users accept it as an
-    /// administrator, as they must for a slave.
+    /// The name of the account with which this broker signs its requests. `None` unless the local users accept it as an
+    /// administrator. A slave needs such an account to copy its master.
     fn local_admin_account(&self) -> Option<&str> {
         let account = self.account.as_ref()?;
         let name = account.access_key();

@@ -178,9 +178,9 @@ impl<'b> UserReceiver<'b> {
     }
 
     /// Requests the users from a master of an earlier release, which does not replicate them. In a rolling upgrade,
-    /// this slave becomes master next, and replicates its users to the old master. Unless it has fetched the old
-    /// master's users first, those would be overwritten. Returns `None` if the master's address is unknown or it has no
-    /// ACL 2.0.
+    /// this slave becomes master next, and replicates its users to the old master. That would overwrite the old
+    /// master's users, unless this slave has fetched them first. Returns `None` if the master's address is unknown or
+    /// it has no ACL 2.0.
     async fn fetch(&self) -> Result<Option<Users>, ReceiveError> {
         let Some(master_addresses) = self.ha.master.places() else {
             return Ok(None);
@@ -235,7 +235,7 @@ impl ReplicatedUsers {
             .is_some_and(|version| local.revision_in(&version.id).is_some() && !local.are_edited());
         let catalog_revision = |users: &Users| Some(users.catalog_version()?.revision);
         // Keep the local users if they are newer: a master that lags behind the catalog must not bring back a deleted
-        // user. An edited file on the master still wins, so that its operator can revoke a permission.
+        // user. Users that were edited by hand on the master still win, so that its operator can revoke a permission.
         if is_of_same_catalog
             && catalog_revision(&local) > catalog_revision(&master_users)
             && !master_users.are_edited()
@@ -243,8 +243,8 @@ impl ReplicatedUsers {
             master_users = Users::clone(&local);
         }
         let digest = master_users.digest();
-        // No quarantine is needed if the local users came from the catalog, are an unchanged earlier revision from a
-        // master, or are only those that a new slave has created at its startup.
+        // No quarantine is needed in three cases: the local users came from the catalog, they are an unchanged earlier
+        // revision from a master, or they are a new slave's initial users.
         let has_no_local_changes = match &state.revision {
             _ if is_of_same_catalog => true,
             Some(last) => last.digest == local_digest && last.number < number,

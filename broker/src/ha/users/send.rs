@@ -17,6 +17,7 @@ use crate::ha::slave_access::SlaveAccount;
 use super::ReplicatedUsers;
 use super::files::Revision;
 
+/// One revision of the users, ready to be sent.
 pub(crate) struct Snapshot {
     users: Arc<Users>,
     pub(crate) revision: i64,
@@ -45,7 +46,7 @@ impl ReplicatedUsers {
             None => 1,
             Some(last) if last.digest == digest => last.number,
             // The users have changed. They are not in the commit log, so truncating the log after a failover does not
-            // undo a change of them. To tie the two together, the revision number is at least the log's end offset. For
+            // undo their change. To tie the two together, the revision number is at least the log's end offset. For
             // example, a slave that has revision 900 and truncates its log at 800 knows that its users stem from the
             // discarded history.
             Some(last) => self.log.end().max(last.number.saturating_add(1)),
@@ -89,7 +90,7 @@ struct Subscription {
 
 impl UserSender {
     /// `account` is the one with which the slave has authenticated. Even if the slave wants no users, its account is
-    /// added to `slave_accounts`, from which the master learns which accounts replication depends on.
+    /// added to `slave_accounts`. That list tells the master which accounts replication depends on.
     pub(in crate::ha) fn new(
         users: Option<&Arc<ReplicatedUsers>>,
         account: Option<&Arc<SlaveAccount>>,

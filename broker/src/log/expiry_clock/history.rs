@@ -14,7 +14,7 @@ pub(super) struct ClockHistory {
     /// A random id that identifies this broker's corrections when they are replicated between master and slaves.
     pub(super) member_id: Option<i64>,
     pub(super) boot: Option<Boot>,
-    /// The `fileReservedTime` with which the broker last ran, by which the next start recognises a deliberate change.
+    /// The `fileReservedTime` with which the broker last ran. The next start uses it to recognise a deliberate change.
     pub(super) retention_hours: Option<i64>,
     /// An upper bound on when an ordered consumer last renewed a queue lock. Renewals are not in the commit log, so
     /// after a restart an unreplicated broker counts its locks as renewed at this time. `None` if no queue is locked.
@@ -37,8 +37,8 @@ pub(super) struct ClockStep {
     pub(super) log_offset: i64,
     /// The sum of the steps, forward ones being positive. Records before `log_offset` look too old by this much.
     pub(super) total_ms: i64,
-    /// The lowest value that the sum has had. Records from `log_offset` on may have been stored at that point, so they
-    /// look too old by at most `total_ms - lowest_ms`.
+    /// The lowest value that the sum has had. Records from `log_offset` on may have been stored while the sum was that
+    /// low, so they look too old by at most `total_ms - lowest_ms`.
     pub(super) lowest_ms: i64,
 }
 

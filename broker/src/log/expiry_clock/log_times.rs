@@ -1,5 +1,5 @@
-//! Decides which part of the commit log is kept for longer than this broker's retention setting, `fileReservedTime`,
-//! because it was written under a longer one. This file does no I/O.
+//! Decides which part of the commit log was written under a longer `fileReservedTime` than this broker's, and is
+//! therefore kept longer. This file does no I/O.
 //!
 //! Suppose that a master keeps messages for 168 hours, and a broker configured with 72 takes over at log offset 5000.
 //! It must not delete the older messages early. So masters record a list of `RetentionPeriod`s in the journal, each of
@@ -36,9 +36,9 @@ pub(super) enum Predecessor {
 /// Where this broker's `fileReservedTime` comes from.
 pub(super) struct RetentionOrigin {
     pub(super) predecessor: Predecessor,
-    /// The recorded periods that an admin request has overridden by changing `fileReservedTime`; `None` without such a
-    /// request. The request takes effect before it is recorded. As long as the recorded periods equal these, they
-    /// predate the request and are ignored.
+    /// If an admin request has changed `fileReservedTime`: the periods that were recorded at that moment. The request
+    /// takes effect before it is recorded itself. So while the recorded periods still equal these, they are outdated
+    /// and are ignored.
     pub(super) overridden: Option<Vec<RetentionPeriod>>,
 }
 
@@ -70,8 +70,8 @@ impl RetentionOrigin {
             Predecessor::Unknown => recorded.is_empty(),
             Predecessor::OtherBroker => false,
         };
-        // The setting differs from the open period, which came from an admin request or another broker. Close that
-        // period at the end of the log, so that existing messages keep it. In the other case the operator has edited
+        // The setting differs from the open period. If that period came from an admin request or another broker, close
+        // it at the end of the log, so that existing messages keep their retention. Otherwise the operator has edited
         // this broker's own configuration, and the new value applies to existing messages too.
         if last.is_set_by_admin || !was_set_by_this_broker {
             periods.push(RetentionPeriod {
@@ -84,9 +84,9 @@ impl RetentionOrigin {
         periods
     }
 
-    /// The periods that apply to a slave whose role is configured, not elected. It normally ignores the master's open
-    /// period, since it may deliberately keep less on a smaller disk. Closed periods apply. So does a period set by an
-    /// admin request, which may have been meant for this slave too and not have reached it.
+    /// The periods that apply to a slave whose role is configured, not elected. Such a slave normally ignores the
+    /// master's open period, since it may deliberately keep less on a smaller disk. Closed periods apply. So does a
+    /// period set by an admin request: the request may have been meant for this slave too, but not have reached it.
     pub(super) fn periods_for_slave(&self, recorded: &[RetentionPeriod]) -> Vec<RetentionPeriod> {
         let applies = |period: &RetentionPeriod| {
             (period.is_set_by_admin || period.end_offset != RetentionPeriod::OPEN)
@@ -100,8 +100,8 @@ impl RetentionOrigin {
     }
 }
 
-/// The periods that apply to a slave that the name servers may elect: all of its master's, whatever its own setting.
-/// Otherwise a failover would shorten the retention.
+/// The periods that apply to a slave that the name servers may elect: all of its master's periods, whatever the slave's
+/// own setting. Otherwise a failover would shorten the retention.
 pub(super) fn periods_for_candidate(recorded: &[RetentionPeriod]) -> Vec<RetentionPeriod> {
     match recorded {
         [] => vec![IMPLIED_RETENTION],

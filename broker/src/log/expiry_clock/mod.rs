@@ -9,7 +9,7 @@
 //! Corrections and retention periods are replicated through the journal. A *step* is a jump of the wall clock.
 //!
 //! A background task runs once a second (a *tick*) and saves the clock's history to `clock.txt`. That file also records
-//! until when ordered consumers renewed their queue locks, so that the locks can expire on time after a restart.
+//! when ordered consumers last renewed their queue locks, so that the locks expire on time after a restart.
 
 mod history;
 mod log_times;
@@ -75,8 +75,8 @@ impl ExpiryClock {
         let has_name_servers = is_system_clock(&clock) && !name_servers_of(&settings).is_empty();
         let expiry_state = journal.tables().expiry.clone();
         let hours = settings.store.file_reserved_time;
-        // The journal is not in use yet; it will start with a snapshot of the metadata tables. That may be written
-        // before the first tick records the retention, so put a non-default retention into the table now.
+        // The journal is not in use yet; it will start with a snapshot of the metadata tables. That snapshot may be
+        // written before the first tick records the retention, so put a non-default retention into the table now.
         if !journal.is_source_of_tables()
             && hours != IMPLIED_RETENTION.hours
             && expiry_state.retention_periods().is_empty()
@@ -87,9 +87,9 @@ impl ExpiryClock {
             }]));
         }
         let is_restored = settings.store.store_path_root_dir.join(RESTORED).exists();
-        // Who wrote the existing log decides what a lower `fileReservedTime` means. If it was this broker's last run,
-        // the operator has lowered it on purpose, and it may apply to existing messages. Another broker's messages keep
-        // their retention.
+        // The effect of a lower `fileReservedTime` depends on who wrote the existing log. If this broker's last run
+        // did, the operator has lowered the setting on purpose, and it may apply to existing messages. Another broker's
+        // messages keep their retention.
         let predecessor = match history.as_ref().and_then(|history| history.retention_hours) {
             Some(hours) => Predecessor::LastRun { hours },
             None if is_restored => Predecessor::OtherBroker,
@@ -165,10 +165,10 @@ impl ExpiryClock {
         let log = self.store.log();
         let offsets = log.min_offset().get()..log.max_offset().get();
         let mut origin = self.retention_origin.lock();
-        // An admin request that changes `fileReservedTime` takes effect before the journal records it. To bridge that
-        // time, `overridden` holds the periods from before the request, and the request wins while they are still the
-        // recorded ones. Clear it once they have changed, or it would apply again if the same periods were recorded
-        // later.
+        // An admin request that changes `fileReservedTime` takes effect before the journal records it. Meanwhile
+        // `overridden` holds the periods from before the request, and the request wins while these are still the
+        // recorded ones. Clear `overridden` once they have changed. Otherwise the request would win again if the same
+        // periods were recorded later.
         origin.overridden.take_if(|periods| *periods != recorded);
         if !config.is_slave() {
             origin.periods_for_master(&recorded, config.store.file_reserved_time, offsets)
@@ -203,8 +203,8 @@ impl ExpiryClock {
         }
     }
 
-    /// The bound on lock renewal times to save, or `None` without locks. It lies after the next tick, so it also covers
-    /// renewals between this save and a crash.
+    /// The time to save as the latest possible renewal of a queue lock, or `None` without locks. It lies after the next
+    /// tick, so it also covers renewals between this save and a crash.
     fn limit_of_lock_renewals_ms(&self) -> Option<i64> {
         let next_tick_ms = self.clock.now_ms() + TICK_INTERVAL.as_millis() as i64;
         (self.locks.count() > 0).then(|| (next_tick_ms / LOCKS_STEP_MS + 1) * LOCKS_STEP_MS)
@@ -214,8 +214,8 @@ impl ExpiryClock {
         Some(self.ages().err()?.to_string())
     }
 
-    /// Only a server on another machine has an independent clock, and can confirm that the broker's apparent downtime
-    /// was real.
+    /// Records a name server's time. Only a server on another machine has an independent clock, and can confirm that
+    /// the broker's apparent downtime was real.
     pub(crate) fn record_name_server_time(
         &self,
         server: &str,

@@ -30,8 +30,9 @@ impl Log {
         );
     }
 
-    /// Called after an admin request has set `fileReservedTime`, which overrides the recorded periods. Marking them as
-    /// `overridden` makes the new value apply at once, even if the write fails and a later tick has to repeat it.
+    /// Called after an admin request has set `fileReservedTime`, which overrides the recorded periods. They are marked
+    /// as `overridden`, so that the new value applies at once even if writing it to the journal fails. A later tick
+    /// repeats the write.
     pub(crate) fn on_retention_set_by_request(&self) {
         let recorded = self.tables().expiry.retention_periods();
         self.expiry_clock.retention_origin.lock().overridden = Some(recorded);
@@ -79,8 +80,9 @@ impl Log {
             writer.write([Change::Expiry(edit.clone())])?;
             match edit {
                 ExpiryEdit::Corrections { .. } => {
-                    // While the clock is behind, the record just written itself extends the last correction, which
-                    // would call for another record, without end. The monitor uses this offset to recognise that case.
+                    // While the clock is behind, every new record extends the last correction, including the record
+                    // just written. Recording that extension would cause another, without end. The monitor uses this
+                    // offset to break the loop.
                     self.expiry_clock.monitor.lock().recorded_end = writer.end()
                 }
                 ExpiryEdit::RetentionPeriods(periods) if periods.len() > 1 => tracing::warn!(

@@ -7,12 +7,12 @@
 //! - A step suspends expiry until it is undone, or until the clock has kept its new time for a *probation* period.
 //!   Further jumps meanwhile are added to the same step. A clock that is ahead of the name servers (*skew*) suspends
 //!   expiry too.
-//! - A correction keeps the jump from ageing messages once expiry resumes. It says that the timestamps in a range of
-//!   the log may be up to `behind_ms` too early, and that all those messages were stored by `latest_ms`.
+//! - Once expiry resumes, a correction keeps the jump from making messages look older. It says that the timestamps in a
+//!   range of the log may be up to `behind_ms` too early, and that all those messages were stored by `latest_ms`.
 //!
 //! Each source of time covers a case that the others miss. The monotonic clock reveals a jump, but only within one boot
-//! of the machine. The name servers reveal a clock that was wrong from the boot on. The log's timestamps show a slave
-//! that its master's clock went back.
+//! of the machine. The name servers reveal a clock that was wrong from the boot on. The log's timestamps reveal to a
+//! slave that its master's clock went back.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -37,6 +37,7 @@ const MAX_DOWNTIME_MS: i64 = 60 * DAY_MS;
 /// A name server's time is discarded once it is this much older than the newest answer of any name server.
 const MAX_SILENCE_MS: i64 = 10 * MINUTE_MS;
 
+/// The clocks and the end of the log at one moment.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Sample {
     pub(super) clock: ClockReading,
@@ -45,6 +46,7 @@ pub(super) struct Sample {
     pub(super) stored_ms: i64,
 }
 
+/// Why expiry is suspended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Suspension {
     Stepped { by_ms: i64 },
@@ -84,7 +86,7 @@ pub(super) struct ClockMonitor {
     /// The state that is saved across restarts.
     pub(super) history: ClockHistory,
     last_sample: Sample,
-    /// When the last step can be accepted, by the monotonic clock.
+    /// When the probation of the last step ends, by the monotonic clock.
     probation_end_ms: i64,
     /// The wall clock of each name server, with this broker's monotonic clock at its answer.
     name_servers: BTreeMap<String, ClockReading>,
@@ -134,8 +136,8 @@ impl ClockMonitor {
         monitor
     }
 
-    /// Classifies the wall-clock time that has passed since the last run: as a step, as real downtime, or as
-    /// unconfirmed downtime, which does not age messages until a name server confirms it.
+    /// Classifies the wall-clock time that has passed since the last run as a step, as real downtime, or as unconfirmed
+    /// downtime. Unconfirmed downtime adds nothing to the age of messages until a name server confirms it.
     fn record_downtime(&mut self, downtime_ms: i64, now: Sample) {
         // Count the downtime as a step if it is implausible, or if a step was still unresolved: the clock may have been
         // set right during the stop.
@@ -143,16 +145,16 @@ impl ClockMonitor {
         {
             self.record_step(downtime_ms, now.clock);
         } else if let Some(boot) = self.same_boot() {
-            // The machine has not rebooted, so a step shows as a shift of the wall time at which the monotonic clock
-            // was 0.
+            // The machine has not rebooted, so compare the wall time at which the monotonic clock was 0 with the saved
+            // one. The difference is a step.
             let step_ms = (now.clock.wall_ms - now.clock.monotonic_ms).saturating_sub(boot.wall_ms);
             if step_ms > TOLERANCE_MS {
                 self.record_step(step_ms, now.clock);
             }
         } else if downtime_ms > SHORT_DOWNTIME_MS {
             // After a reboot, a long downtime cannot be told from a clock jump, so add a correction for it. An earlier
-            // start may have added one for the same downtime, and stopped before it trusted its clock. Remove that one
-            // first: it is the one whose downtime also began at `seen_ms`.
+            // start may have added one for the same downtime, and stopped before it trusted its clock. Remove that
+            // correction first. Its downtime also began at `seen_ms`.
             let seen_ms = self.history.last_seen_ms;
             let corrections = &mut self.history.corrections;
             corrections
@@ -187,7 +189,7 @@ impl ClockMonitor {
             .filter(|boot| Some(boot.id) == self.boot_id)
     }
 
-    /// Saves the wall time at which the monotonic clock was 0, with which a restart within this boot can detect a step.
+    /// Saves the wall time at which the monotonic clock was 0. A restart within this boot uses it to detect a step.
     fn record_boot(&mut self, now: ClockReading) {
         let wall_ms = self
             .latest_known_time_ms(now)
@@ -219,8 +221,8 @@ impl ClockMonitor {
         let recorded = member_id
             .and_then(|member| recorded.remove(&member))
             .unwrap_or_default();
-        // Avoid a loop: while the clock is behind, the journal record itself extends the last correction, which would
-        // call for another record.
+        // Avoid a loop: while the clock is behind, the record of a correction itself extends that correction, which
+        // would need yet another record.
         let is_caused_by_own_record = self.is_backdated
             && self.last_sample.log_end == self.recorded_end
             && recorded.0.len() == corrections.0.len();
@@ -239,7 +241,7 @@ impl ClockMonitor {
         self.resolve_step(now);
         self.last_sample = now;
         let suspension = self.suspension();
-        // Choose how often to refresh `last_seen_ms`. The next start takes all time since then for downtime.
+        // Choose how often to refresh `last_seen_ms`. The next start counts all time since then as downtime.
         //
         // - During a step: often, because that downtime would be added to the step.
         // - During other suspensions: never, so that a restart does not trust a doubtful time.
@@ -395,7 +397,7 @@ impl ClockMonitor {
     }
 }
 
-/// How far a wall clock is ahead of where an earlier reading would be by now.
+/// How far the wall clock is ahead of the time predicted from `earlier` and the monotonic clock.
 fn ahead_ms(now: ClockReading, earlier: ClockReading) -> i64 {
     now.wall_ms
         .saturating_sub(earlier.wall_ms)

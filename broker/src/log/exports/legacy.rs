@@ -46,8 +46,8 @@ impl<'l> Line<'l> {
     }
 }
 
-/// Applies the changes in the journal files of `table_file` to `items`. `version` is the table file's version, if it
-/// exists; changes that it already contains are skipped. Returns the version after the last change.
+/// Applies the changes in the journal files of `table_file` to `items`. `version` is the table file's version, if that
+/// file exists; changes that the table file already contains are skipped. Returns the version after the last change.
 pub(crate) fn replay<V: Item>(
     table_file: &Path,
     mut version: Option<DataVersion>,

@@ -12,7 +12,7 @@
 //! * With checksums (`mark_covered_by_journal`): the normal state, entered once the journal's copy of the tables is on
 //!   disk.
 //! * Empty (`mark_for_import`): this broker is a slave that polls its tables from a master without a journal. The files
-//!   are then its only copy on disk, so even its own exports must look foreign.
+//!   are then the only copy of the tables on disk, so even its own exports must look foreign.
 
 pub(crate) mod legacy;
 
@@ -37,7 +37,7 @@ const CHECKSUM_FILE: &str = "exported.properties";
 const CHECKSUM_FILE_HEADER: &str = "# Checksums of the files that the broker exported. A file with another checksum \
     replaces its table at the next start.\n";
 
-/// For each file, the checksums that it may have if it is an export.
+/// For each file, the checksums of the contents that this broker has exported.
 type Checksums = BTreeMap<&'static str, Vec<u32>>;
 
 #[derive(Debug)]
@@ -160,8 +160,8 @@ impl Exports {
         Ok(())
     }
 
-    /// Writes a file unless it has this content. `content` is called under a lock, so that an older state never
-    /// replaces a newer one.
+    /// Writes a file, unless it already has this content. `content` is called under a lock, so that an older state
+    /// never replaces a newer one.
     pub(crate) fn write(
         &self,
         name: &'static str,

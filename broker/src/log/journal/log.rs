@@ -31,8 +31,9 @@ const MAX_BODY_LEN: usize = 256 << 10;
 /// Upper bound for the bytes that a record takes besides its body, including the end-of-file marker and the checksum
 /// (`SEAL_LEN`).
 pub(super) const RECORD_OVERHEAD: usize = 128 + SEAL_LEN;
-/// Maximum number of log bytes that a new master scans for copies whose progress is not in the journal yet. A master
-/// journals that progress promptly, so this limit is reached only if a broker without a journal has continued the log.
+/// Maximum number of log bytes that a new master scans for copies of waiting messages, to recover progress that is not
+/// in the journal yet. A master journals progress promptly, so this limit is reached only if a broker without a journal
+/// has continued the log.
 const COPY_SCAN_LEN: i64 = 1 << 30;
 /// When the disk is full, `1 / RESERVE_DIVISOR` of a log file stays reserved for the journal.
 const RESERVE_DIVISOR: i64 = 16;
@@ -50,8 +51,8 @@ pub(crate) enum ReadLimit {
 pub(crate) enum RecordBody {
     Intact(Bytes),
     Damaged,
-    /// Not usable as a journal record: either deleted, or a message that a producer sent to this topic on a broker
-    /// without a journal. Each journal record points to its predecessor, so the next one shows whether any is missing.
+    /// Not usable as a journal record. Either it is deleted, or a producer sent it to this topic on a broker without a
+    /// journal. Each journal record points to its predecessor, so the next record shows whether one is missing.
     Foreign,
 }
 
@@ -165,8 +166,8 @@ impl StoreLog {
             let size = read_bytes(&self.store, gap.at..gap.at + 4).ok()??;
             Some(gap.at + i64::from(u32::from_be_bytes(*size.first_chunk()?)))
         };
-        // Prefer a damaged range that the store knows. Otherwise use the record's own range, extended back to the end
-        // of the log if recovery has truncated more than this record.
+        // Prefer a damaged range that the store knows. Otherwise use the record's own range. If recovery has truncated
+        // more than this record, begin the range at the end of the log.
         known
             .find(|part| part.contains(&gap.at))
             .or_else(|| Some(gap.at.min(self.end())..gap.end.or_else(stated_end)?))
@@ -191,7 +192,7 @@ impl StoreLog {
         epoch_state.is_some_and(|state| !state.epochs.is_empty())
     }
 
-    /// Whether the master that wrote the end of the log also wrote what is at this offset.
+    /// Whether the master that wrote the end of the log also wrote the record at this offset.
     pub(crate) fn is_in_last_epoch(&self, at: i64) -> bool {
         let epoch_state = self.store.log_store().epochs();
         let last = epoch_state.as_ref().and_then(|state| {
@@ -203,8 +204,8 @@ impl StoreLog {
         last.is_some_and(|epoch| epoch.start.get() <= at)
     }
 
-    /// The ranges of at most `max_count` records in the journal's consume queue that begin in `from..below`, the newest
-    /// first.
+    /// The ranges of the journal records that begin in `from..below`, according to the journal's consume queue: at most
+    /// `max_count`, the newest first.
     fn ranges_from_queue(
         &self,
         Range {
@@ -236,7 +237,7 @@ impl StoreLog {
     }
 
     /// If `record` commits a transaction, identifies that transaction through the half message that the record points
-    /// to. RocketMQ also records a commit in a separate op message, but that may not have reached this log.
+    /// to. RocketMQ also records a commit in a separate op message, but that message may not have reached this log.
     fn commit_origin(&self, record: &RecordRef<'_>) -> Option<Origin> {
         let at = record.prepared_transaction_offset();
         if at <= 0 || transaction(record.sys_flag()) != TRANSACTION_COMMIT {

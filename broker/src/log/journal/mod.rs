@@ -42,8 +42,8 @@ pub(crate) use minimq_journal::{Gap, GapCause, Origin, first_half_offset};
 pub(crate) use upkeep::Activity;
 pub(crate) use writer::Writer;
 
-/// Bytes of a record that are budgeted for one queue id and its offset. Overestimated, to leave room for the group and
-/// topic names.
+/// The estimated size of one queue id and its offset in a record. Overestimated, to leave room for the group and topic
+/// names.
 const BYTES_PER_OFFSET: usize = 64;
 
 #[derive(Debug)]
@@ -88,8 +88,8 @@ struct State {
     locks_end: i64,
     /// The records since the snapshot's start that could not be applied.
     gaps: Vec<Gap>,
-    /// The log offset of the snapshot record that lists the next offset of each consume queue, which a new slave needs
-    /// once the start of the log is deleted. Snapshots of earlier releases lack that record.
+    /// The log offset of the snapshot record that lists the next offset of each consume queue. A new slave needs that
+    /// list once the start of the log is deleted. Snapshots of earlier releases lack that record.
     queue_ends_at: Option<i64>,
     /// Set if this broker stopped being master with progress still buffered. Its tables then have changes that the log
     /// lacks, so `reload` must rebuild them.
@@ -139,8 +139,8 @@ impl<L: JournalLog> Journal<L> {
         &self.tables
     }
 
-    /// Locks the state. The holder may be blocked on disk I/O, so a longer wait must not occupy a worker of the
-    /// runtime.
+    /// Locks the state. The holder may be blocked on disk I/O, so any wait beyond a moment must not occupy a worker of
+    /// the runtime.
     fn lock(&self) -> MutexGuard<'_, State, { rank::JOURNAL }> {
         let guard = self
             .state

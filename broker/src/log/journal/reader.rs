@@ -25,13 +25,13 @@ impl<L: JournalLog> Journal<L> {
     /// snapshot nor a gap.
     pub(crate) fn reload(&self) -> Result<(), StoreError> {
         let state = &mut *self.lock();
-        // Tables that were built from the log still match it, except on a former master that has applied changes which
-        // it could not write (`is_ahead_of_log`).
+        // Tables that were built from the log still match it, unless a former master has applied changes without
+        // writing them (`is_ahead_of_log`).
         if state.source == TableSource::Log && (state.is_master || !state.is_ahead_of_log) {
             return Ok(());
         }
-        // Find the newest snapshot through the header of the last readable record. If there is none (-1) or it is
-        // deleted, replay from that record, only to find gaps.
+        // Find the newest snapshot through the header of the last readable record. If there is no snapshot (-1) or it
+        // is deleted, replay from that last record, which serves only to find gaps.
         let end = self.log.last_below(i64::MAX)?.map_or(0, |last| last.end);
         let newest = self.last_header_below(end)?;
         let snapshot_start = newest
@@ -39,8 +39,8 @@ impl<L: JournalLog> Journal<L> {
             .filter(|start| *start >= self.log.start().max(0));
         let from = snapshot_start.or(newest.map(|(at, _)| at)).unwrap_or(0);
         let (tables, mut loaded) = self.replay(from..end)?;
-        // Recovery may have truncated a damaged journal record at the end of the log. That is a gap too, unless the
-        // journal has records from that offset on again.
+        // Recovery may have truncated a damaged journal record at the end of the log. That is a gap too, unless new
+        // journal records have since been written from that offset on.
         let lost_tail = self
             .log
             .lost_tail()
@@ -79,8 +79,8 @@ impl<L: JournalLog> Journal<L> {
     /// state lists the gaps.
     pub(super) fn replay(&self, range: Range<i64>) -> Result<(Tables, State), StoreError> {
         let tables = Tables::empty(self.tables.filters.clone());
-        // A missing record is noticed when its successor points to a record after the last one read. Pretend that one
-        // was read right before the range, so that this works for the first record too.
+        // A missing record is noticed when the next record's predecessor lies after the last record that was read.
+        // Pretend that a record was read right before the range, so that this works for the first record too.
         let sentinel = range.start - 1..range.start;
         let mut state = State {
             last_record: Some(sentinel.clone()),
@@ -130,7 +130,7 @@ impl<L: JournalLog> Journal<L> {
     }
 
     /// Reads the next record. Adds a gap if that record cannot be applied, or if its predecessor was missed. Returns
-    /// `None` for an unusable record, and for one that is deleted or not the journal's (`Foreign`).
+    /// `None` for an unusable record, and for one that is deleted or is no journal record (`Foreign`).
     fn next_record(
         &self,
         state: &mut State,
@@ -199,9 +199,9 @@ impl<L: JournalLog> Journal<L> {
                 // Skip a snapshot whose start is not in this log: a new slave may have begun to copy in the middle of
                 // it.
                 (_, TableSource::External) if header.snapshot < self.log.start() => continue,
-                // Load the snapshot that ends here. Either the tables were waiting for one, or it ends with
-                // `ReplacingSnapshotEnd`: it then has content that no earlier record has, such as imported files, which
-                // even up-to-date tables lack.
+                // Load the snapshot that ends here. Either the tables were waiting for a snapshot, or this one ends
+                // with `ReplacingSnapshotEnd`. Such a snapshot has content from outside the journal, such as imported
+                // files, which even up-to-date tables lack.
                 (RecordKind::SnapshotEnd | RecordKind::ReplacingSnapshotEnd, _) => {
                     let (tables, loaded) = self.replay(header.snapshot..record_range.end)?;
                     if loaded.gaps.is_empty() {

@@ -34,7 +34,8 @@ impl Journal<StoreLog> {
                 .is_none_or(|snapshot| snapshot.is_empty() || gap.at < snapshot.end)
         };
         // The tables already hold what was readable from the newest snapshot on. If that snapshot has a gap,
-        // `load_older_snapshot` tries to replace them. Without any snapshot, replay all that is left of the log.
+        // `load_older_snapshot` tries to rebuild the tables from the one before it. Without any snapshot, replay all
+        // that is left of the log.
         let is_snapshot_incomplete =
             gaps.iter().any(is_in_snapshot) && !self.load_older_snapshot(state)?;
         if state.snapshot.is_none() {
@@ -87,14 +88,14 @@ impl Journal<StoreLog> {
         Ok(lines)
     }
 
-    /// Builds the tables from the snapshot before the newest, if that and the records between them are intact. Returns
-    /// whether it did.
+    /// Builds the tables from the snapshot before the newest, if that snapshot and the records between the two are
+    /// intact. Returns whether it did.
     fn load_older_snapshot(&self, state: &State) -> Result<bool, StoreError> {
         let Some(newest) = &state.snapshot else {
             return Ok(false);
         };
-        // The newest snapshot can be reconstructed only if it merely sums up the earlier records, which the end record
-        // `SnapshotEnd` indicates. A snapshot of tables imported from elsewhere cannot.
+        // The newest snapshot can be reconstructed only if it merely sums up the earlier records. It then ends with
+        // `SnapshotEnd`. A snapshot of imported tables cannot be reconstructed.
         let follows_from_older = self
             .last_header_below(newest.end)?
             .is_some_and(|(_, end)| end.kind == RecordKind::SnapshotEnd);

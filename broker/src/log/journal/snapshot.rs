@@ -19,7 +19,8 @@ use crate::state::{Change, QUEUE_ENDS_GROUP};
 use super::log::RECORD_OVERHEAD;
 use super::{Journal, JournalLog, TableSource, Writer, not_master};
 
-/// Minimum bytes of changes after a snapshot before their size makes a new snapshot due.
+/// A snapshot is due once the changes since the last one are larger than that snapshot, and larger than this many
+/// bytes.
 const MIN_CHANGE_BYTES: i64 = 1 << 20;
 /// Slaves cannot delete the log file that holds the newest snapshot, or any later file. So a new snapshot is also due
 /// once the log has grown by this multiple of the last snapshot's size.
@@ -67,8 +68,8 @@ impl<L: JournalLog> Journal<L> {
             len += bytes.len();
             bytes.clear();
         }
-        // Each record adds overhead, so estimate their number. Assume that they are only half full, and add three,
-        // because the tables, the queue ends and the end of the snapshot each begin a new record.
+        // Each record adds overhead, so estimate their number. Assume that they are only half full. Add three, because
+        // the tables, the queue ends and the end of the snapshot each begin a new record.
         let records = 2 * len / self.log.max_body_len() + 3;
         let needed = (len + records * (RECORD_OVERHEAD + HEADER_LEN)) as i64;
         if needed <= room {
@@ -118,8 +119,8 @@ impl<L: JournalLog> Journal<L> {
 }
 
 impl<L: JournalLog> Writer<'_, L> {
-    /// Whether to write a new snapshot. `file_size` is that of a commit log file, and `blocks_retention` says that the
-    /// last snapshot keeps expired files from being deleted.
+    /// Whether to write a new snapshot. `file_size` is the size of a commit log file, and `blocks_retention` says that
+    /// the last snapshot keeps expired files from being deleted.
     pub(crate) fn is_snapshot_due(&self, file_size: i64, blocks_retention: bool) -> bool {
         let Some(snapshot) = &self.state.snapshot else {
             return false;
@@ -148,7 +149,7 @@ impl<L: JournalLog> Writer<'_, L> {
     }
 
     /// As [`Writer::snapshot`], with a call of `pause` between two batches. Other threads may use the journal during a
-    /// pause. So `snapshot_started_at` marks the snapshot as running, which keeps them from starting another.
+    /// pause. So `snapshot_started_at` marks the snapshot as running, which keeps them from starting a second snapshot.
     pub(super) fn snapshot_with(
         &mut self,
         mut pause: impl FnMut(&mut Self),
@@ -196,8 +197,8 @@ impl<L: JournalLog> Writer<'_, L> {
             .ended_transactions
             .forget_below(journal.log.min_half_offset());
         let snapshot_start = self.append_parts(journal.table_items(), &mut between_batches)?;
-        // Read the queue ends only after the first part is appended. Any message that they do not count then lies after
-        // the snapshot's start, so a broker whose log begins there still sees it.
+        // Read the queue ends only after the first part is appended. Any message beyond these ends then lies after the
+        // snapshot's start. So a broker whose log begins with the snapshot still sees that message.
         let queue_ends_at = self.append_parts(journal.queue_end_items(), &mut between_batches)?;
         self.append(end_kind, snapshot_start, &[], None)?;
         self.state.queue_ends_at = queue_ends_at;

@@ -8,7 +8,8 @@ use super::log::JournalLog;
 use super::writer::Writer;
 use super::{Journal, TableSource};
 
-/// What commit log retention must allow for: the journal's newest snapshot, and room for the next one.
+/// What the journal needs from the retention of the commit log: that the newest snapshot is kept, and that there is
+/// room for the next one.
 pub(crate) struct RetentionNeeds {
     /// The commit log range of the newest snapshot. `None` if there is none, or if the tables have an external source.
     pub(crate) snapshot: Option<Range<i64>>,
@@ -16,6 +17,7 @@ pub(crate) struct RetentionNeeds {
     pub(crate) next_snapshot_len: Option<i64>,
 }
 
+/// Whether the journal is being written, as on a master, or only read.
 pub(crate) enum Activity<'j, L> {
     /// Another thread holds the journal's lock.
     Busy,
@@ -27,8 +29,8 @@ pub(crate) enum Activity<'j, L> {
 }
 
 impl<L: JournalLog> Journal<L> {
-    /// `inspect` runs under the journal's lock. If the lock is taken, it is not called, and the caller tries again at
-    /// its next tick.
+    /// `inspect` runs under the journal's lock. If the lock is taken, `inspect` is not called, and the caller tries
+    /// again at its next tick.
     pub(crate) fn try_with_retention_needs(&self, inspect: impl FnOnce(RetentionNeeds)) {
         let Some(state) = self.state.try_lock() else {
             return;

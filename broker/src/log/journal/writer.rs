@@ -109,8 +109,8 @@ impl<L: JournalLog> Writer<'_, L> {
     /// `CopiesFollow` marker precedes them.
     pub(crate) fn before_copies(&mut self) -> Result<(), Refusal> {
         self.ensure_initial_snapshot()?;
-        // A recent marker covers these copies too. An old one, as a failed append leaves behind, does not: a new master
-        // scans only the log near the marker.
+        // A recent marker covers these copies too. A failed append may leave an old marker behind. That one does not
+        // cover them, because a new master scans only the log near the marker.
         let log = &self.journal.log;
         if self
             .state

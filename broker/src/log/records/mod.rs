@@ -176,8 +176,7 @@ pub(crate) fn append_one(
         .unwrap_or(Err(AppendError::Closed))
 }
 
-/// As [`append_one`], and enters the message into its queue on this thread. That costs less than waking the dispatch
-/// thread.
+/// As [`append_one`], but also dispatches the message on this thread. That costs less than waking the dispatch thread.
 pub(crate) fn append_and_dispatch(
     store: &Store,
     author: Author<'_>,
@@ -214,7 +213,7 @@ pub(crate) struct DelayTarget {
     pub(crate) queue_id: i32,
 }
 
-/// `None` if it is not delayed.
+/// `None` if the message is not delayed.
 pub(crate) fn delay_target(levels: &DelayLevels, level: i32) -> Option<DelayTarget> {
     let level = level.min(levels.max_level());
     (level > 0).then_some(DelayTarget {

@@ -42,7 +42,7 @@ const DROPPABLE_PROPERTIES: [&str; 22] = [
     property::RETRY_TOPIC,
 ];
 
-/// The bytes left for properties if a record with `body` and the longest topic name had a whole log file to itself.
+/// The bytes left for properties in a record that has `body`, the longest topic name, and a whole log file to itself.
 pub(crate) fn room_in_file(store: &Store, body: &[u8]) -> usize {
     (store.log().file_size() as usize).saturating_sub(MAX_OVERHEAD + body.len())
 }

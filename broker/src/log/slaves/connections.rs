@@ -10,9 +10,9 @@ use super::flow::Flow;
 use super::{Slave, Slaves, State};
 
 const MAX_SLAVES: usize = 64;
-/// Maximum number of IP addresses with an `AddressHistory`. The history shows that a reconnecting RocketMQ slave got
-/// its log beyond `end_at_start` from this run of the master, and does not hold messages that the master lost in a
-/// crash. Without a history, such a slave is refused.
+/// Maximum number of IP addresses with an `AddressHistory`. A reconnecting RocketMQ slave may have a log beyond
+/// `end_at_start`. Its history shows that it got this part from the current run of the master, so these are not
+/// messages that the master lost in a crash. Without a history, such a slave is refused.
 const MAX_KNOWN_ADDRESSES: usize = 1024;
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -105,7 +105,7 @@ impl Slaves {
 
     /// Records a slave's acknowledgement of the log up to `end`. `frame_sent_at` is when the master sent the
     /// acknowledged frame; the slave's lease is renewed from that time. Returns false, and ignores the acknowledgement,
-    /// if that much was never sent to the slave.
+    /// if the slave was never sent the log up to `end`.
     pub(crate) fn record_ack(&self, peer: SocketAddr, end: i64, frame_sent_at: i64) -> bool {
         let mut state = self.state.lock();
         let slave = state.connected.get_mut(&peer);

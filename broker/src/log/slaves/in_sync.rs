@@ -1,19 +1,20 @@
 //! Decides which slaves are in sync and how much of the log is confirmed. Uses no connection, disk or clock.
 //!
-//! A slave *counts* once it has nearly caught up, until it has lagged for `haMaxTimeSlaveNotCatchup`. The log is
-//! confirmed up to the offset that all counting slaves have reached; this offset never decreases. A counting slave that
-//! has all confirmed messages is *in sync*. If no slave counts, the master is *alone*, and its whole log is confirmed.
-//! After a start ([`InSync::resume`]) the master first gives its slaves `haMaxTimeSlaveNotCatchup` to reconnect.
+//! A slave *counts* for confirmations from when it has nearly caught up until it has lagged for
+//! `haMaxTimeSlaveNotCatchup`. The log is confirmed up to the offset that all counting slaves have reached; this offset
+//! never decreases. A counting slave that has all confirmed messages is *in sync*. If no slave counts, the master is
+//! *alone*, and its whole log is confirmed. After a start ([`InSync::resume`]) the master first gives its slaves
+//! `haMaxTimeSlaveNotCatchup` to reconnect.
 //!
-//! With fewer than `minInSyncReplicas`, master included, nothing more is confirmed.
+//! With fewer than `minInSyncReplicas` brokers, the master included, nothing more is confirmed.
 //!
 //! If the name servers elect the master, they keep the authoritative in-sync set. The master asks for a change with
 //! `propose`, and learns the result through `apply_committed`. A slave then counts for either of two reasons:
 //!
-//! - It is *eligible*: this master wants it in the set, normally because it keeps up. A slave whose disk the name
-//!   servers find slow is eligible only while the others do not suffice.
-//! - It is *electable*: it is in the committed set, or in a pending proposal. It may take over at any time, so nothing
-//!   may be confirmed that it lacks.
+//! - It is *eligible*: this master wants it in the set, normally because it keeps up. If the name servers find its disk
+//!   slow, it is eligible only while there are too few other slaves.
+//! - It is *electable*: it is in the committed set, or in a pending proposal. It may take over at any time, so only
+//!   records that it has may be confirmed.
 //!
 //! So a joining slave counts before it is proposed, and a lagging slave counts until the name servers have committed
 //! its removal.
@@ -23,10 +24,10 @@ use std::time::Duration;
 
 use minimq_store::Member;
 
-/// A slave starts to count when its lag is at most the maximum lag divided by this, apart from the syncs that it cannot
-/// avoid. Confirmations stall until it has caught up.
+/// A slave starts to count when its lag is at most the maximum lag divided by this, plus the time of
+/// `UNAVOIDABLE_SYNCS`. The limit is low, because confirmations then stall until the slave has caught up.
 const JOIN_LAG_DIVISOR: u32 = 8;
-/// Under load, a slave finishes its running sync before it begins the one of a new message.
+/// Under load, a new message waits for this many fsyncs on a slave: the one that is running, and then its own.
 const UNAVOIDABLE_SYNCS: u32 = 2;
 /// The lower bound of the lag limit if masters are elected. It is long enough that a single fsync of 2 s does not
 /// remove a responsive slave, and shorter than the producers' send timeout of 3 s.
@@ -74,7 +75,8 @@ struct CommittedSet {
     version: i64,
     /// The slaves in it, by `brokerId`.
     slaves: BTreeSet<i64>,
-    /// The set that this master proposed instead. Each version gets only one proposal, since requests may arrive late.
+    /// The set that this master has proposed as the next version. It makes only one proposal for each version, since an
+    /// earlier request may still arrive late.
     proposed: Option<BTreeSet<i64>>,
 }
 
@@ -216,7 +218,8 @@ impl InSync {
         let mut desired: BTreeSet<i64> = desired.map(|slave| slave.member.broker_id).collect();
         let committed = self.committed.as_mut()?;
         // A new master keeps the committed slaves until they have had time to connect, unless they are shutting down.
-        // If it has none to spare, sends would wait for that time although another slave is ready.
+        // It does not keep them if it needs all of them for `min_in_sync`: sends would then wait for that time,
+        // although another slave may be ready.
         if !self.is_connect_grace_over && committed.slaves.len() >= min_in_sync {
             let leaves = |id: &&i64| {
                 self.slaves
@@ -320,7 +323,7 @@ impl InSync {
 
         // If all disks stall together, the slaves exceed the lag limit, and recover, at slightly different times. None
         // should be removed for that. So record a common stall whenever too few slaves are within 80% of the limit, and
-        // keep responsive members in the set until `max_lag` after it.
+        // keep responsive members in the set until `max_lag` after the stall.
         let are_far_from_limit = |slave: &&SlaveProgress| lags_at_most(slave, safe_lag);
         if self.slaves.iter().filter(are_far_from_limit).count() + 1 < inputs.min_in_sync {
             self.last_common_stall = Some(inputs.time);
@@ -333,7 +336,7 @@ impl InSync {
             slave.keeps_up && !self.slow_broker_ids.contains(&slave.member.broker_id)
         };
         let fast_count = self.slaves.iter().filter(|slave| is_fast(slave)).count();
-        // A slow second copy is better than none, also where `minInSyncReplicas` does not ask for it.
+        // A slow second copy is better than none, even if `minInSyncReplicas` does not ask for it.
         let needs_slow = fast_count + 1 < inputs.min_in_sync.max(2);
         for slave in &mut self.slaves {
             slave.is_eligible = is_fast(slave)

@@ -1,4 +1,5 @@
-//! A master's view of its slaves, which are mini-MQ brokers, identified by a `Member`, or RocketMQ 4.9.8 brokers.
+//! A master's view of its slaves. A slave is either a mini-MQ broker, identified by a `Member`, or a RocketMQ 4.9.8
+//! broker.
 //!
 //! `Slaves` has four jobs: `connections`, `sends`, `membership` and `lifecycle`. They share one lock, because an
 //! acknowledgement updates its slave, the in-sync set and the waiting sends together. The callbacks of sends run after
@@ -40,7 +41,7 @@ pub(super) use set::must_restore;
 pub struct Slaves {
     /// Where the log ended when this broker started, or became master.
     end_at_start: AtomicI64,
-    /// Fires when this master accepts no more messages, so that a slave that has all of them may take over.
+    /// Fires when this master accepts no more messages, so that a slave that has the whole log may take over.
     step_down_token: Mutex<CancellationToken>,
     /// Fires when all slave connections are to be closed.
     pub(crate) closed: CancellationToken,
@@ -56,6 +57,7 @@ struct State {
     addresses: HashMap<IpAddr, AddressHistory>,
     /// The highest offset that any RocketMQ 4.9.8 slave has acknowledged.
     rocketmq_acknowledged: i64,
+    /// The in-sync set, and the limits that it puts on reads and writes.
     gate: ReplicationGate,
     waiting: WaitingSends,
     /// When `expire` next looks for late sends. It stays set after those sends have finished, so that a stream of sends

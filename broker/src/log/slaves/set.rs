@@ -3,8 +3,8 @@
 //!
 //! - Reads. Unconfirmed messages are hidden from consumers by the log's *dispatch cap*, which is controlled only here.
 //!   A slave takes its cap from its master.
-//! - Writes. Sends are refused while too few brokers are in sync, or while a slave that the name servers could elect
-//!   has granted no running lease. Without one, there might be two masters.
+//! - Writes. Sends are refused while too few brokers are in sync, or while the master has no running lease from one of
+//!   the electable slaves. Without that lease, there might be two masters.
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::PathBuf;
@@ -20,7 +20,8 @@ use crate::config::{BrokerConfig, BrokerRole, WhenAlone};
 
 use super::in_sync::{InSync, SyncInputs, usable_lease};
 
-/// Longer gaps between updates count as this long: this process was stalled, not its slaves.
+/// A longer time between two updates counts only as this long, because it means that this process was stalled, not its
+/// slaves.
 const MAX_TIME_STEP: Duration = Duration::from_secs(1);
 
 /// Whether this master may have lost the end of its log in a power cut. It must then copy that end back from its slaves
@@ -33,7 +34,7 @@ pub(crate) fn must_restore(config: &BrokerConfig, store: &Store) -> bool {
             .is_some_and(|epoch_state| !epoch_state.intact)
 }
 
-/// `store` is `None` only in tests.
+/// The in-sync set and the leases, from which reads and writes are restricted. `store` is `None` only in tests.
 #[derive(Debug, Default)]
 pub(crate) struct ReplicationGate {
     store: Option<Arc<Store>>,
@@ -96,7 +97,7 @@ impl ReplicationGate {
         self.min_in_sync_replicas = config.min_in_sync_replicas;
     }
 
-    /// Takes over the latest duration of this broker's syncs, if sends wait for them.
+    /// Passes the latest duration of this broker's fsyncs to the in-sync set, if sends wait for fsyncs.
     pub(crate) fn measure_syncs(&mut self) {
         let store = (self.store.as_ref()).filter(|store| store.log_store().is_sync_flush());
         let sync_time = store.and_then(|store| sync_monitor(store).latest_time());
@@ -134,7 +135,7 @@ impl ReplicationGate {
         self.confirmed_limit = Some(high_watermark)
             .filter(|high_watermark| self.hides_unconfirmed() && *high_watermark < inputs.end);
         if self.confirmed_limit.is_none() {
-            // Remove the cap from the time as a slave, which would hide all new messages.
+            // Remove the cap that this broker had as a slave. It would hide all new messages.
             store.log().set_dispatch_cap(None);
         }
     }
@@ -197,8 +198,8 @@ impl ReplicationGate {
         if let (None, Some(confirmed)) = (self.confirmed_limit, limit) {
             log.set_dispatch_cap(Some(PhysicalOffset(confirmed)));
             // There was no limit until now, as before the first slave joins. Consumers may thus have read up to the end
-            // of the log, and that much has to count as confirmed. The cap was set first, so that no message appended
-            // after the end is read here can become visible.
+            // of the log, and that much has to count as confirmed. The cap was set before the end is read here, so that
+            // no later message can become visible.
             self.in_sync.confirm(log.max_offset().get());
             limit = self.in_sync.confirmed_limit(self.min_in_sync());
         }
@@ -264,7 +265,7 @@ impl ReplicationGate {
             .min()
     }
 
-    /// Whether this master needs a slave, and has a running lease from none.
+    /// Whether this master needs a slave, but has no running lease from any.
     pub(super) fn is_isolated(&self) -> bool {
         self.min_in_sync() > 1 && self.lease_left().is_none()
     }
@@ -280,8 +281,8 @@ impl ReplicationGate {
         !self.in_sync.is_alone() || self.needs_no_slave()
     }
 
-    /// Whether sends succeed without a slave. False after a step-down, when this broker has no slaves either, but must
-    /// not confirm anything.
+    /// Whether sends succeed without a slave. False after a step-down: this broker then has no slaves, but must not
+    /// confirm anything.
     fn needs_no_slave(&self) -> bool {
         self.when_alone == WhenAlone::Succeeds && self.role.is_some() && self.min_in_sync() == 1
     }
@@ -300,8 +301,8 @@ impl ReplicationGate {
 
     pub(crate) fn confirmed_limit(&self) -> Option<i64> {
         match (self.role, &self.store) {
-            // A master that has stepped down may still be sending its log, and this offset, to a slave. `None` would
-            // declare the whole log confirmed, so report the current cap.
+            // A master that has stepped down may still be sending its log to a slave, together with this offset. `None`
+            // would declare the whole log confirmed, so report the current cap.
             (None, Some(store)) => Some(store.log().dispatch_limit().get()),
             _ => self.confirmed_limit,
         }
