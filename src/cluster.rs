@@ -55,8 +55,8 @@ impl ClusterBuilder {
         self
     }
 
-    /// Listens on this address instead of 127.0.0.1. With 0.0.0.0, clients get the address by which other machines
-    /// reach this one; the broker key `brokerIP1` overrides it.
+    /// Listens on this address instead of 127.0.0.1. With 0.0.0.0, the routes give clients this machine's network
+    /// address, unless the broker key `brokerIP1` names another.
     #[must_use]
     pub fn host(mut self, host: IpAddr) -> Self {
         self.host = host;
@@ -85,8 +85,9 @@ impl ClusterBuilder {
         self
     }
 
-    /// Starts this many name servers instead of one. Several name servers elect the masters of brokers that have
-    /// [replicas](Self::replicas), and replace a master that is lost; use three, so that one may be lost too.
+    /// Starts this many name servers instead of one. If there are several, and the brokers have
+    /// [replicas](Self::replicas), the name servers elect the masters and replace a lost master. Use three, so that a
+    /// name server may be lost too.
     #[must_use]
     pub fn name_servers(mut self, name_servers: usize) -> Self {
         self.name_servers = name_servers.max(1);
@@ -160,7 +161,7 @@ impl ClusterBuilder {
         if let Some(warning) = security.warning() {
             tracing::warn!("{warning}");
         }
-        // All roles share the user's TLS and metrics keys, except the metrics port, of which each needs its own.
+        // All roles share the user's TLS and metrics keys, except the metrics port, because each role needs its own.
         self.shared_settings = security::explicit_settings(&first_broker, |key| {
             key.starts_with("metrics") && key != "metricsPromExporterPort"
         });
@@ -309,8 +310,8 @@ impl Cluster {
         &self.addresses.filter_servers
     }
 
-    /// `host:port` of the proxy, the endpoint for the gRPC SDKs of RocketMQ 5.x. It takes a free port if its own is in
-    /// use. `None` without the feature `proxy`, or if the proxy did not start; the log then says why.
+    /// `host:port` of the proxy, the endpoint for the gRPC SDKs of RocketMQ 5.x. The proxy takes a free port if its
+    /// usual port is in use. `None` without the feature `proxy`, or if the proxy did not start; the log then says why.
     #[must_use]
     pub fn proxy(&self) -> Option<&str> {
         self.addresses.proxy.as_deref()
@@ -331,7 +332,7 @@ impl Cluster {
 
     /// Stops the cluster cleanly: finishes the requests in flight and flushes everything to disk.
     pub async fn stop(self) {
-        // A failure is logged.
+        // Any error has been logged.
         let _ = self.stop_checked().await;
     }
 

@@ -301,7 +301,7 @@ fn run_demo(what: Option<Demo>) -> Result<bool, String> {
         shutdown
             .on_signals()
             .map_err(|error| format!("cannot listen for signals: {error}"))?;
-        // If it is interrupted, the cluster stops and its folder is removed.
+        // If the demo is interrupted, its cluster stops, and the folder is removed.
         tokio::select! {
             succeeded = demo::run(), if what.is_none() => succeeded,
             succeeded = demo::failover::run(), if what == Some(Demo::Failover) => succeeded,
@@ -381,7 +381,7 @@ fn start(options: &Options) -> Result<(), String> {
     })
 }
 
-/// Says which addresses clients get in their routes. Behind a mapped port, the cluster cannot tell whether they work.
+/// Prints which addresses clients get in their routes. A cluster behind a port mapping cannot tell whether they work.
 fn explain_addresses(cluster: &Cluster, advertised: Option<String>) {
     if let Some((_, port)) = cluster.proxy().and_then(|proxy| proxy.rsplit_once(':')) {
         match advertised {

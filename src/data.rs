@@ -9,11 +9,11 @@ use minimq_common::temporary::TemporaryFolder;
 /// A cluster does not start with less free space than this, bytes.
 const MIN_FREE_BYTES: u64 = 512 * 1024 * 1024;
 const MARKER_FILE: &str = "minimq-data";
-/// A new file system has this folder.
+/// A new file system has this folder, so it is tolerated.
 const LOST_AND_FOUND: &str = "lost+found";
 pub(crate) const ARCHIVE_FOLDER: &str = "archive";
-/// `mappedFileSizeCommitLog`. A master and its slaves need the same value, and a `minimq` folder can become a node's,
-/// so both programs use this one.
+/// The brokers' `mappedFileSizeCommitLog`. A master and its slaves need the same value. A `minimq` folder can become a
+/// node's, so both programs use this value.
 pub(crate) const LOG_FILE_SIZE: u64 = 64 << 20;
 
 /// Which folder a cluster uses.
@@ -83,7 +83,7 @@ impl DataFolder {
             path,
             _temporary,
         };
-        // Check before claiming, so that a refused folder still counts as new.
+        // Check before claiming, so that a refused folder still counts as new at the next start.
         folder.check_space()?;
         claim(&folder.path, broker_name)?;
         Ok(folder)

@@ -1,7 +1,8 @@
 //! mini-MQ in one process: a whole cluster (name server, brokers, filter servers, proxy) for development, and for tests
 //! of programs that use mini-MQ.
 //!
-//! Each server of a cluster is called a *role*. A *broker key* is a configuration setting, as in `broker.conf`.
+//! Each server of a cluster is called a *role*. A *broker key* is a configuration setting, as in `broker.conf`. An
+//! *embedded* cluster is one that runs entirely in this process.
 //!
 //! ```no_run
 //! # async fn test() -> Result<(), minimq::ClusterError> {

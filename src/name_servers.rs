@@ -24,7 +24,7 @@ const RAFT_FOLDER: &str = "controller";
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Setup {
     pub(crate) settings: Settings,
-    /// Even a single name server needs a Raft log for a catalog.
+    /// To store a catalog, even a single name server needs a Raft log.
     pub(crate) keeps_catalog: bool,
     pub(crate) users: Option<UserSettings>,
     pub(crate) node: Option<InNode>,
@@ -32,7 +32,7 @@ pub(crate) struct Setup {
     pub(crate) deployment: Option<Deployment>,
 }
 
-/// The addresses at which name servers reach each other, and which of them is this one's.
+/// The addresses at which the name servers reach each other, and the index of this name server's address.
 pub(crate) struct Group {
     pub(crate) peers: Vec<String>,
     pub(crate) local_index: usize,

@@ -17,7 +17,8 @@ pub enum Ports {
     /// 9876 for the name server, 10911, 10921, … for the brokers, 8081 for the proxy.
     Usual,
     /// This port for the name server; the brokers use the ports 10, 20, … above it, and the proxy the port 4 above it.
-    /// Further name servers use the ports 2, 3, … above it, so with a fourth one the proxy takes a free port.
+    /// Further name servers use the ports 2, 3, … above it, so a fourth name server takes the proxy's port, and the
+    /// proxy moves to a free one.
     From(u16),
     /// Free ports that the system chooses.
     Free,

@@ -50,16 +50,16 @@ mod role {
     }
 
     /// Loads the proxy's configuration. Its JSON file (option `-pc`) overrides the broker's file, but not command-line
-    /// options and environment variables. The broker itself is unaffected.
+    /// options and environment variables. The JSON file does not affect the broker itself.
     fn load_with_file(
         broker: &Config<BrokerConfig>,
         json_file: Option<&Path>,
     ) -> Result<Config<ProxyConfig>, String> {
         let mut file_values = JsonFile::read(json_file)?.values;
         let broker_config = broker.to_arc();
-        // The proxy's file may repeat broker settings, such as `authenticationEnabled`. They are not the proxy's to
-        // apply: the broker authenticates the proxy's clients. Drop those that the broker already has with the same
-        // value.
+        // The proxy's file may repeat broker settings, such as `authenticationEnabled`. The proxy does not apply them,
+        // because it is the broker that authenticates the proxy's clients. Drop each such setting if the broker has the
+        // same value.
         broker_config.show(&mut |key, broker_value| {
             if key.name == "aclEnable" || find_key::<ProxyConfig>(key.name).is_none() {
                 file_values.retain(|(name, value, _)| {
@@ -72,7 +72,7 @@ mod role {
             .any(|(name, ..)| name == "tls.server.certPath");
         let (overriding, inherited) = shared_keys(&broker_config)
             .into_iter()
-            // The broker's TLS test mode would override the file's certificate.
+            // Drop the broker's TLS test mode if it would override the file's certificate.
             .filter(|(name, _)| !(has_certificate && *name == "tls.test.mode.enable"))
             .map(|(name, value)| (name.to_owned(), value, broker.origin(name)))
             .partition(|(_, _, origin)| {
@@ -112,7 +112,8 @@ mod role {
         shared
     }
 
-    /// Starts a proxy on `grpcServerPort`, or with `fall_back_to_free_port` on any port if that one is in use.
+    /// Starts a proxy on `grpcServerPort`. If that port is in use and `fall_back_to_free_port` is set, takes any free
+    /// port.
     pub(crate) fn start(
         broker: &BrokerConfig,
         local: &LocalBrokers,
@@ -144,7 +145,7 @@ mod role {
 
     pub(crate) const INSIDE_BROKER: Option<StartProxy> = None;
 
-    /// Cannot exist in this build.
+    /// No proxy can run in this build.
     pub(crate) enum Running {}
 
     impl Running {

@@ -4,7 +4,8 @@
 //! There are two kinds of access control: *accounts* in an ACL file (`aclEnable`, as in RocketMQ 4), and *users*
 //! (`authenticationEnabled`, ACL 2.0).
 //!
-//! Name servers with access control accept only brokers that have suitable credentials, so they cannot always get it:
+//! Name servers with access control accept only brokers that have suitable credentials. So access control cannot always
+//! be enabled for the name servers:
 //!
 //! 1. `Security::of` enables it if the brokers sign as an admin account of the ACL file. Otherwise the name servers
 //!    stay open, which `warning` reports.
@@ -94,7 +95,7 @@ pub(crate) fn explicit_settings(
     given
 }
 
-/// The settings with which a name server authenticates against the users file of a broker in the same process. `None`
+/// The settings with which a name server checks requests against the users file of a broker in the same process. `None`
 /// if the broker has users disabled.
 pub(crate) fn name_server_user_settings(broker: &BrokerConfig) -> Option<UserSettings> {
     broker.users.authentication_enabled.then(|| UserSettings {
@@ -105,8 +106,8 @@ pub(crate) fn name_server_user_settings(broker: &BrokerConfig) -> Option<UserSet
     })
 }
 
-/// A filter server's access control settings. It pulls messages for consumers using the broker's credentials, so it
-/// must itself enforce the broker's rules on those consumers.
+/// A filter server's access control settings. It uses the broker's credentials when it pulls messages for consumers, so
+/// it must itself enforce the broker's rules on those consumers.
 pub(crate) fn filter_server_settings(broker: &BrokerConfig) -> Settings {
     let mut settings = account_settings(broker);
     if broker.users.authentication_enabled {
@@ -150,7 +151,7 @@ fn signs_as_admin(broker: &BrokerConfig) -> bool {
         grants: Vec::new(),
     };
     let proof = SigningKey::new(&secret).prove(b"");
-    // An invalid file is not reported here: the first broker's start fails with that error.
+    // An invalid file is not reported here, because the first broker's start will report it.
     AccessControl::read(acl_settings, Clock::system())
         .is_ok_and(|control| control.is_proved_admin(&access_key, b"", &proof))
 }

@@ -16,8 +16,7 @@ use crate::statistics::{BatchCounts, Statistics};
 
 /// The initial and the maximum backoff. It doubles with each timeout.
 const BACKOFF_RANGE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
-/// (count, duration): a filter is considered fast after `count` consecutive batches that each took less than
-/// `duration`.
+/// A filter counts as fast after this many consecutive batches that each took less than this time.
 const FAST_THRESHOLD: (u32, Duration) = (16, Duration::from_micros(500));
 /// After this many consecutive failures, a filter is reported as failing.
 const FAILING_THRESHOLD: u64 = 20;
@@ -105,7 +104,7 @@ impl ActiveFilter {
         &self.slot
     }
 
-    /// A module reuses the instance in `slot`, or gets a new one if that is missing or unusable. `limit` overrides the
+    /// A module reuses the instance in `slot`, or gets a new one if that is missing or spent. `limit` overrides the
     /// engine's time limit for a message.
     pub(crate) fn evaluator<'s>(
         &'s self,
@@ -143,8 +142,8 @@ impl ActiveFilter {
     }
 
     pub(crate) fn start_backoff(&self, now: Instant, offset: i64, reason: &str) {
-        // Record the error now: the batch's statistics are added only at its end, and a pull that sees the backoff
-        // earlier needs the cause.
+        // Record the error now. The batch's statistics are added only when it ends, but another pull may see the
+        // backoff before then, and needs its cause.
         self.statistics.lock().last_error = Some(format!("queue offset {offset}: {reason}"));
         let mut back_off = self.back_off.lock();
         back_off.wait = (back_off.wait * 2).clamp(BACKOFF_RANGE.0, BACKOFF_RANGE.1);
@@ -172,7 +171,8 @@ impl ActiveFilter {
         }
     }
 
-    /// Whether a queue cannot get past a message, however well the filter works on other queues.
+    /// Whether the filter keeps failing on one message, and so blocks that message's queue. It may still work well on
+    /// other queues.
     fn blocks_a_queue(&self, now: Instant) -> bool {
         let blocks =
             |failed: &FailedMessage| failed.is_repeated && now < failed.failed_at + BLOCKED_WINDOW;
@@ -215,7 +215,7 @@ impl ActiveFilter {
         self.statistics.lock().add(counts);
     }
 
-    /// An error message if the filter is paused.
+    /// An error message if the filter is in its backoff.
     pub(crate) fn backoff_reason(&self) -> Option<String> {
         let wait = self.remaining_backoff(Instant::now())?.as_millis().max(1);
         let error = self
@@ -231,7 +231,7 @@ impl ActiveFilter {
 
     /// `uploaders` is the number of connections that uploaded the filter.
     pub(crate) fn stats(&self, uploaders: usize, now: Instant) -> FilterStats {
-        // An instance that is busy with a batch is reported with no memory, to avoid waiting for it.
+        // While the instance is busy with a batch, report its memory as 0 instead of waiting for it.
         let memory = self
             .slot
             .try_lock()

@@ -30,10 +30,10 @@ const INLINE_LIMITS: TimeLimits = TimeLimits {
 
 #[derive(Debug, Clone, Copy)]
 struct TimeLimits {
-    /// CPU time limit for one message; a slower message is left undecided. With `None`, the WebAssembly engine's own
-    /// limit applies, and exceeding that is a filter failure.
+    /// The CPU time limit for one message. A message that takes longer is left undecided. With `None`, the WebAssembly
+    /// engine's own limit applies, and exceeding that is a filter failure.
     message: Option<Duration>,
-    /// Time for all messages. The remaining ones are left undecided.
+    /// The time limit for the whole batch. Remaining messages are left undecided.
     batch: Duration,
 }
 
@@ -42,11 +42,12 @@ pub(crate) enum BatchEnd {
     AllDecided,
     /// The time was used up, or enough messages are kept. The messages from this queue offset on are undecided.
     Undecided(i64),
-    /// The filter failed on the message at this queue offset and the policy is `fail`, or the filter does not start.
+    /// The filter failed on the message at this queue offset, and the error policy is `fail`. Or the filter does not
+    /// start.
     Failed {
         offset: i64,
         reason: String,
-        /// False if the filter could not be started, so that the message is not to blame.
+        /// False if the filter could not be started. The message is then not to blame.
         has_started: bool,
     },
     /// The broker's answer has bytes that are not a valid record.
@@ -63,10 +64,10 @@ pub(crate) struct BatchResult {
     pub(crate) kept: Vec<Bytes>,
     /// One character for each decided message: `1` if it is kept and `0` if not.
     pub(crate) verdicts: String,
-    /// Counts the values whose type did not fit a filter expression. Empty for a WebAssembly module.
+    /// Counts the values in messages that had the wrong type for a `WHERE` expression. Empty for a WebAssembly module.
     pub(crate) mismatches: MismatchCounter,
     pub(crate) end: BatchEnd,
-    /// Whether the batch decided a message or failed. False only if even its first message is undecided.
+    /// Whether the batch has decided a message or has failed. False only if all its messages are undecided.
     has_outcome: bool,
 }
 
@@ -98,7 +99,8 @@ impl BatchRunner {
         body: Bytes,
         max_kept: u64,
     ) -> Result<BatchResult, String> {
-        // For a deployed filter the broker applies the error policy, so use `Fail` to report every failure to it.
+        // For a deployed filter, the broker applies the error policy. So use `Fail`, which reports every failure to the
+        // broker.
         let policy = filter
             .deployment
             .as_ref()
@@ -286,7 +288,7 @@ fn evaluate_records(
     BatchEnd::AllDecided
 }
 
-/// Returns how the batch ends, if it ends here.
+/// If the verdict ends the batch, returns how.
 fn record_verdict(
     filter: &ActiveFilter,
     progress: &mut BatchProgress<'_>,
@@ -336,7 +338,8 @@ fn record_verdict(
         ErrorPolicy::Pass => progress.keep(begin, end),
         ErrorPolicy::Drop => progress.verdicts.push('0'),
     }
-    // A filter that has timed out gets no more messages now, whatever the policy, because others need the thread.
+    // A filter that has timed out gets no more messages now, whatever the policy, because other filters need the
+    // thread.
     timed_out.then(|| BatchEnd::Undecided(offset.saturating_add(1)))
 }
 
@@ -348,7 +351,7 @@ fn handle_start_failure(
     refusal: &Explained<InstanceError>,
 ) -> BatchEnd {
     let reason = format!("the filter does not start: {refusal}");
-    // Pause the filter only if its own start failed, not if the server is at its instance limit.
+    // Start the filter's backoff only if its own start failed, not if the server is at its instance limit.
     if matches!(refusal.error, InstanceError::Start(_)) {
         filter.start_backoff(Instant::now(), offset, &reason);
         progress.counts.error = Some(format!("queue offset {offset}: {reason}"));

@@ -17,7 +17,7 @@ pub(crate) type CompileResult = Result<Arc<Filter>, CompileError>;
 /// Modules of at least this size go to a separate thread. They take seconds to compile, and smaller ones should not
 /// wait behind them.
 const LARGE_MODULE_BYTES: usize = 512 << 10;
-/// Maximum total size of the modules whose results are kept.
+/// Maximum total size of the modules in the cache `recent`.
 const MAX_RECENT_BYTES: usize = 32 << 20;
 
 #[derive(Debug, Default)]
@@ -111,7 +111,7 @@ impl Compiler {
             .take_cached(hash)
             .or_else(|| self.engine.find(&hash).map(Ok))
         {
-            // Put a success back as the most recently used. A cached error is reported only once.
+            // Cache a success again, as the most recently used. An error is reported only once.
             if compiled.is_ok() {
                 compilations.cache(hash, compiled.clone());
             }

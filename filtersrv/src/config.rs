@@ -237,8 +237,8 @@ impl FiltersrvConfig {
             .map_err(|_| Invalid::new("bindAddress", "an IP address, as 127.0.0.1 or ::"))
     }
 
-    /// The address for consumers, if the server listens on `port`. Uses the configured host, otherwise the bound
-    /// address, otherwise the address at which other machines reach this one.
+    /// The address for consumers, if the server listens on `port`. The host is the configured one, else the bound
+    /// address, else this machine's network address.
     pub fn advertised(&self, port: u16) -> String {
         let host = match (&self.filter_server_ip, self.bind_ip()) {
             (Some(host), _) => host.trim_matches(['[', ']']).to_owned(),

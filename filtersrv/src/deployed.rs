@@ -24,15 +24,16 @@ use crate::handler::not_supported;
 use crate::state::State;
 use crate::upload::hash_of;
 
-/// The error for a filter whose own start code has failed. The numbers are the error codes that a filter gets when it
-/// reads a parameter.
+/// The error for a filter whose own start code has failed. The numbers are the error codes that a filter can get when
+/// it reads a parameter, and may pass on.
 const WRONG_PARAMETERS: &str = "it does not start with these parameters (-1 stands for a missing one, -3 for one that \
     is no number)";
 
 /// The longest wait for a compilation. The broker gives up after 12 s, which leaves 2 s for transferring a large module
 /// on a busy machine.
 const MAX_COMPILE_WAIT: Duration = Duration::from_secs(10);
-/// A deployment waits this multiple of `filterCompileWait`, because the admin tools of earlier releases do not retry.
+/// A request to load a filter waits this multiple of `filterCompileWait`, because the admin tools of earlier releases
+/// do not retry a deployment.
 const DEPLOY_WAIT_FACTOR: u32 = 3;
 
 #[derive(Default)]
@@ -165,8 +166,8 @@ async fn evaluate(state: &State, command: &Command) -> Result<Command, String> {
             has_started: true,
             ..
         } => Some(reason),
-        // The filter has seen no message at all. Fail the whole request: a per-message failure could make the error
-        // policy deliver a message that was never filtered.
+        // The filter has seen no message at all. Fail the whole request: if the failure were blamed on a message, the
+        // error policy could deliver that message unfiltered.
         BatchEnd::Failed { reason, .. } | BatchEnd::Damaged { reason, .. }
             if batch.verdicts.is_empty() =>
         {

@@ -11,8 +11,8 @@ use minimq_protocol::internal::sql::{
 use minimq_protocol::message::MessageView;
 use minimq_protocol::sys_flag::message::is_compressed;
 
-/// The largest record whose body an expression may read inline, on the async task. Larger records are left to the
-/// thread pool.
+/// An expression that reads bodies runs inline, on the async task, only for records up to this size. Larger records are
+/// left to the thread pool.
 const MAX_INLINE_RECORD_BYTES: usize = 16 << 10;
 
 #[derive(Clone)]
@@ -99,8 +99,8 @@ impl Evaluator<'_> {
         }
     }
 
-    /// Whether evaluating this message could take too long to run inline. Always false for a module, which is
-    /// interrupted at its time limit; an expression cannot be interrupted.
+    /// Whether evaluating this message could take too long to run inline. Only an expression can, because it cannot be
+    /// interrupted. A module is interrupted at its time limit.
     pub(crate) fn may_be_too_slow_inline(&self, message: &MessageView) -> bool {
         matches!(self, Self::Expression(expression) if expression.compiled.reads_bodies())
             && (message.size() > MAX_INLINE_RECORD_BYTES || is_compressed(message.sys_flag()))

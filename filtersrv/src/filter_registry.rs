@@ -11,8 +11,8 @@ use minimq_filter_engine::{Filter, FilterHash};
 
 use crate::active_filter::{ActiveFilter, FilterKey};
 
-/// Consumers upload their filter every 30 s. A filter that nobody has uploaded for this long does not count when one
-/// is chosen for a connection without an upload.
+/// Consumers upload their filter every 30 s. When `choose` picks a filter for a connection without an upload, it
+/// ignores the filters that nobody has uploaded for this long.
 const RECENT_UPLOAD_WINDOW: Duration = Duration::from_secs(60);
 /// A filter's instance is dropped when it is unused for this long. The compiled filter stays.
 const INSTANCE_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -80,9 +80,9 @@ impl FilterRegistry {
         }
     }
 
-    /// Handles an upload that changes nothing: either the filter is already in use, or its checksum is 0 and the
-    /// connection has a filter (RocketMQ ignores such uploads). Returns `false` if the upload must be compiled and
-    /// installed.
+    /// Handles an upload that changes nothing. Either its filter is already in use, or the upload has the checksum 0
+    /// while the connection already has a filter. RocketMQ ignores such uploads too. Returns `false` if the upload must
+    /// be compiled and installed.
     pub(crate) fn refresh_if_known(&mut self, info: &UploadInfo, now: Instant) -> bool {
         let Some(entry) = self.entries.get_mut(&info.key) else {
             return false;
@@ -91,7 +91,7 @@ impl FilterRegistry {
             upload.filter.hash() == info.hash && upload.filter.class_name == info.class_name
         };
         let Some(at) = entry.uploads.iter().position(same) else {
-            // The module is new. Ignore it only if it has no checksum and the uploader already gets a filter.
+            // The module is new. Ignore it only if it has no checksum and the uploader's pulls already get some filter.
             let has_filter = !entry.uploads.is_empty();
             let is_served = |connection| {
                 matches!(
@@ -124,7 +124,7 @@ impl FilterRegistry {
         if self.refresh_if_known(info, now) {
             return Ok(());
         }
-        // An entry with only a class name or a refusal also counts towards the limit.
+        // An entry without filters, which has only a class name or an error, also counts towards the limit.
         let in_use: usize = self
             .entries
             .values()
@@ -197,7 +197,8 @@ impl FilterRegistry {
         }
     }
 
-    /// In repository mode: registers the class name of a group. The first name is kept. Returns `true` if it is new.
+    /// In repository mode: registers the class name of a group. A later name does not replace the first. Returns `true`
+    /// if the group had no name yet.
     pub(crate) fn register_class(
         &mut self,
         key: &FilterKey,
@@ -278,7 +279,7 @@ impl FilterRegistry {
         FilterChoice::Filter(chosen)
     }
 
-    /// Whether this connection has no filter of its own in use for a topic and group.
+    /// Whether this connection has not uploaded a filter for this topic and group.
     pub(crate) fn lacks_upload(&self, connection: u64, key: &FilterKey) -> bool {
         let uploads = self.connections.get(&connection);
         uploads.is_none_or(|uploads| !uploads.contains_key(key))

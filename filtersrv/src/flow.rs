@@ -135,8 +135,8 @@ impl PullPermit {
 }
 
 impl PullPermit {
-    /// Ends the pull, but counts its bytes until the last clone of `bytes` is dropped, which is when the consumer has
-    /// received them.
+    /// Ends the pull, but keeps its bytes counted until the last clone of `bytes` is dropped. That happens when the
+    /// answer has been sent to the consumer.
     pub(crate) fn release_when_sent(mut self, bytes: Bytes) -> Bytes {
         let held = ChargedBytes {
             flow: self.flow.clone(),

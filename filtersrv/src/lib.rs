@@ -12,9 +12,11 @@
 //! * In *repository mode*, consumers upload no code. They register a class name, and the server fetches that module
 //!   over HTTP.
 //! * A *deployed* filter is a module or a `WHERE` expression that an operator has bound to a topic and a group at the
-//!   broker. That binding is an *attachment*. The broker has this server run the filter.
+//!   broker. That binding is an *attachment*. The broker sends messages to this server, which runs the filter on them.
 //! * A *batch* is the messages of one pull, which are evaluated together.
 //! * The *backoff* is the time during which a filter is not run, after it has timed out or failed to start.
+//! * The *error policy* says what happens to a message on which a filter fails: the pull fails, or the message is
+//!   delivered or skipped.
 #![forbid(unsafe_code)]
 #![recursion_limit = "256"]
 

@@ -23,8 +23,8 @@ struct Entry {
 pub(crate) struct LoadedFilters(Mutex<HashMap<i64, Entry>>);
 
 impl LoadedFilters {
-    /// Adds a filter, and drops the earlier filters of the same topic and group. The most recently used of them is
-    /// kept, because the broker goes on using it until it has switched to the new attachment.
+    /// Adds a filter, and drops the earlier filters of the same topic and group. Of those, only the most recently used
+    /// one is kept, because the broker goes on using it until it has switched to the new attachment.
     pub(crate) fn insert(&self, attachment_id: i64, filter: Arc<ActiveFilter>) {
         let mut entries = self.0.lock();
         let earlier = entries
@@ -58,8 +58,8 @@ impl LoadedFilters {
         self.0.lock().retain(|_, entry| is_recent(entry));
     }
 
-    /// For each topic and group, takes the filter that was last used or loaded, and returns it if it has evaluated
-    /// messages within `IN_USE_WINDOW`.
+    /// For each topic and group, the filter that was last used or loaded, provided that it has evaluated messages
+    /// within `IN_USE_WINDOW`.
     pub(crate) fn in_use(&self) -> Vec<Arc<ActiveFilter>> {
         let entries = self.0.lock();
         let mut all = Vec::from_iter(entries.values());

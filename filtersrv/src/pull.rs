@@ -1,5 +1,6 @@
 //! Each pull is forwarded to the broker, the returned messages run through the consumer's filter, and the consumer gets
-//! those that the filter keeps. If it keeps none, the server pulls again; each pull from the broker is a *round*.
+//! those that the filter keeps. If the filter keeps none, the server pulls again. Each pull from the broker is a
+//! *round*.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -26,12 +27,12 @@ use crate::flow::PullPermit;
 use crate::state::State;
 
 const MAX_LONG_POLL: Duration = Duration::from_secs(19);
-/// If no message matches, the server pulls up to this many batches, and for up to this time, before it answers.
+/// If no message matches, the server answers after at most this many rounds, or after `MAX_ROUNDS_TIME`.
 const MAX_ROUNDS: usize = 16;
 const MAX_ROUNDS_TIME: Duration = Duration::from_millis(500);
-/// A filter that keeps few messages makes the server pull more than the consumer asks for, up to this many.
+/// If a filter keeps few messages, the server pulls more than the consumer asks for, but at most this many.
 const MAX_PULL_MESSAGES: u32 = 1024;
-/// How long to wait for the broker's answer, in addition to the time for which it may hold the pull.
+/// How long to wait for the broker's answer, in addition to the time of the long poll.
 const BROKER_TIMEOUT: Duration = Duration::from_secs(10);
 const UPLOAD_WAIT: Duration = Duration::from_secs(1);
 
@@ -40,7 +41,7 @@ const UPLOAD_WAIT: Duration = Duration::from_secs(1);
 struct Pull {
     key: FilterKey,
     connection_id: u64,
-    /// The consumer's account, whose quota the broker applies.
+    /// The consumer's account. The broker applies that account's quota.
     account: Option<String>,
     /// The consumer accepts only a filter that was uploaded on its own connection.
     requires_own_filter: bool,
@@ -109,8 +110,8 @@ impl PullProgress {
         self.answer(response::PULL_RETRY_IMMEDIATELY, Vec::new())
     }
 
-    /// Returns `failed`, unless the filter has already dropped messages. The consumer is then told to pull again from
-    /// the offset after them, so that the progress is not lost.
+    /// Returns `failed`, unless the filter has already dropped messages. In that case the consumer is told to pull
+    /// again from the offset after those messages, so that the progress is not lost.
     fn retry_if_progressed_or(&self, failed: Answer) -> Answer {
         if self.progressed() {
             self.retry_immediately()
@@ -263,17 +264,17 @@ async fn ready_filter(state: &State, pull: &Pull) -> Result<Arc<ActiveFilter>, A
     }
 }
 
-/// Whether the pull must use a filter uploaded on its own connection, and not another member's. That is required in a
-/// broadcasting group.
+/// Whether the pull must use a filter that was uploaded on its own connection, and not the filter of another member of
+/// the group. That is required in a broadcasting group.
 async fn needs_own_filter(state: &State, pull: &Pull) -> bool {
     if pull.requires_own_filter {
         return true;
     }
-    // Only consumers in clustering mode commit offsets with a pull.
+    // Only consumers in clustering mode commit offsets with a pull, so this group does not broadcast.
     if pull.commit_offset.is_some() {
         return false;
     }
-    // If the connection has its own upload, that is used in either mode, so the broker need not be asked.
+    // A connection's own filter is used whether or not the group broadcasts, so the broker need not be asked.
     let has_uploaded = !state
         .registry
         .lock()
@@ -281,8 +282,8 @@ async fn needs_own_filter(state: &State, pull: &Pull) -> bool {
     has_uploaded || may_broadcast(state, &pull.key.group).await
 }
 
-/// Asks the broker whether the group broadcasts, and assumes so on errors. Only the broker knows: RocketMQ's consumers
-/// report their mode to it before each filter upload, and never to this server.
+/// Asks the broker whether the group broadcasts. After an error, assumes that it does. Only the broker knows, because
+/// RocketMQ's consumers report their mode to the broker before each filter upload, and never to this server.
 async fn may_broadcast(state: &State, group: &str) -> bool {
     let header = GetConsumerConnectionListRequest {
         consumer_group: group,
@@ -352,8 +353,8 @@ fn missing_filter_remark(choice: &FilterChoice, key: &FilterKey) -> String {
     }
 }
 
-/// Pulls from the broker in rounds, until the filter keeps a message or there is another answer. If the rounds or their
-/// time run out, tells the consumer to pull again from the offset reached.
+/// Pulls from the broker in rounds, until the filter keeps a message or the broker's answer ends the pull. If the
+/// rounds or their time run out, tells the consumer to pull again from the offset reached.
 async fn pull_until_match(
     state: &State,
     pull: &Pull,
@@ -455,7 +456,7 @@ async fn handle_broker_answer(
     (offsets.min, offsets.max) = (header.min_offset, header.max_offset);
     if code != response::SUCCESS {
         // The broker has no messages. If earlier rounds dropped some, report that progress first. The consumer's next
-        // pull gets this answer again.
+        // pull will then get the broker's answer.
         return Step::Answer(if offsets.progressed() {
             offsets.retry_immediately()
         } else {

@@ -1,6 +1,6 @@
 //! Registers this filter server with its broker: at startup, periodically (every 10 s by default), and at once when the
-//! connection is lost. Failed attempts are repeated each second. The broker removes the filter server when
-//! its connection ends, so closing the connection unregisters it.
+//! connection is lost. Failed attempts are repeated each second. The broker removes a filter server whose connection
+//! ends, so this server unregisters by closing the connection.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -21,8 +21,8 @@ use tokio_util::sync::CancellationToken;
 use crate::config::FiltersrvConfig;
 
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// The pause after a failed registration. It does not grow, because groups with filters wait for this server as soon as
-/// their broker is back.
+/// The pause after a failed registration. It does not grow, because once the broker is back, groups with filters cannot
+/// consume until this server has registered.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -139,7 +139,7 @@ impl Registration {
         let header = RegisterFilterServerRequest {
             filter_server_addr: self.address(),
         };
-        // `JUDGES` tells the broker that it may have this server run deployed filters.
+        // `JUDGES` tells the broker that this server can run deployed filters.
         let command = Command::request_with(request::REGISTER_FILTER_SERVER, &header)
             .with_ext(JUDGES, "true");
         let failed = |error: CallError| error.to_string();

@@ -1,5 +1,6 @@
 //! Repository mode: modules are fetched from a configured URL, so that only the repository's owner decides what runs
-//! here. A new name is fetched at once, and all names are polled with conditional requests.
+//! here. The module of a new class name is fetched at once. All modules are then polled for changes, with conditional
+//! HTTP requests.
 
 use std::collections::HashMap;
 use std::io::{self, Read};
@@ -112,7 +113,7 @@ impl Repository {
         }
     }
 
-    /// Returns the module's new validators, or `None` if it is unchanged.
+    /// Returns the module's new `ETag` and `Last-Modified`, or `None` if the module is unchanged.
     async fn fetch_and_install(
         self: &Arc<Self>,
         state: &State,
@@ -213,8 +214,8 @@ impl Repository {
         Ok(bytes)
     }
 
-    /// Compares the module with its SHA-256 in the file beside it. `sha256sum` writes the hash first, perhaps
-    /// followed by a name.
+    /// Compares the module's SHA-256 with the hash in the file beside it. That file has the format of `sha256sum`: the
+    /// hash, perhaps followed by a name.
     fn check_hash(&self, url: &str, module: &[u8]) -> Result<(), String> {
         let url = format!("{url}.sha256");
         let answer = self

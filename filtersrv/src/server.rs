@@ -59,7 +59,7 @@ pub enum StartError {
 #[derive(Debug, Clone, Copy)]
 pub struct FilterServer;
 
-/// A running filter server. It continues when this is dropped.
+/// A running filter server. Dropping this handle does not stop the server.
 pub struct Running {
     server: ServerHandle,
     state: Arc<State>,
@@ -170,12 +170,12 @@ impl FilterServer {
 
 impl State {
     /// Lets clients in this process dial the listening socket instead of the advertised address, which may work only
-    /// from outside. The registration lasts as long as the result lives.
+    /// from outside. This lasts until the returned value is dropped.
     fn register_local_redirect(&self, listening: SocketAddr) -> Arc<LocalServer> {
         let advertised = self.registration.address().to_owned();
         let ip = advertised.parse::<SocketAddr>().ok().map(|addr| addr.ip());
-        // Access rules may grant extra rights to connections from loopback. So with access control, those clients
-        // prefer the advertised IP to loopback.
+        // Access rules may grant extra rights to connections from loopback. So with access control, the clients in this
+        // process connect to the advertised IP instead, if they can.
         let acl_ip = ip.filter(|_| self.access.is_some());
         LocalServer::register(listening, acl_ip, move |address| address == advertised)
     }
@@ -262,8 +262,9 @@ impl Running {
         self.server.connection_count()
     }
 
-    /// Unregisters from the broker, continues for `drain` or until all clients have disconnected, gives open requests
-    /// time to end, and closes all connections. Returns how many connections were closed with open requests.
+    /// Unregisters from the broker, and goes on serving for `drain` or until all clients have disconnected. Then gives
+    /// open requests time to end, and closes all connections. Returns how many connections were closed with open
+    /// requests.
     pub async fn stop(self, drain: Duration) -> usize {
         self.stop_registration.cancel();
         let _ = self.registration_task.await;

@@ -28,9 +28,9 @@ pub(crate) struct Statistics {
     pub(crate) failed: u64,
     pub(crate) consecutive_failures: u64,
     pub(crate) last_error: Option<String>,
-    /// Times in ns with one significant digit. `None` only if the constants for its range were wrong.
+    /// Each message's time, in ns with one significant digit. `None` only if the histogram's constants are wrong.
     times: Option<Histogram<u32>>,
-    /// The number of received messages when they were last logged.
+    /// The number of received messages when the statistics were last logged.
     received_at_last_log: u64,
 }
 

@@ -1,4 +1,5 @@
-//! Handles `REGISTER_MESSAGE_FILTER_CLASS`, with which a consumer uploads its filter, or in repository mode names it.
+//! Handles `REGISTER_MESSAGE_FILTER_CLASS`, with which a consumer uploads its filter. In repository mode, the request
+//! only names the filter.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -23,7 +24,7 @@ const MAX_REMARK_CHARS: usize = 500;
 const MAX_NAME_BYTES: usize = 255;
 /// Bodies up to this size are hashed inline; larger ones on a blocking thread.
 const MAX_INLINE_HASH_BYTES: usize = 64 * 1024;
-/// A semaphore limits the memory of pending uploads. Each upload takes one permit per this many bytes.
+/// A semaphore limits the memory of pending uploads. One permit stands for this many bytes.
 const PERMIT_BYTES: usize = 1024;
 /// The number of permits for all uploads together.
 pub(crate) const TOTAL_PERMITS: usize = 128 * 1024;
@@ -120,7 +121,7 @@ fn check_body(header: &RegisterMessageFilterClassRequest<'_>, body: &[u8]) -> Re
 }
 
 /// Answers at once if the filter is already in use, since consumers repeat their upload periodically. Otherwise
-/// compiles and installs it.
+/// compiles and installs the filter.
 async fn process_upload(state: &State, upload: Upload, responder: Responder) {
     let hash = hash_of(&upload.body).await;
     let info = UploadInfo {
@@ -132,8 +133,9 @@ async fn process_upload(state: &State, upload: Upload, responder: Responder) {
     };
     let is_already_installed = {
         let mut registry = state.registry.lock();
-        // The registry drops a connection's uploads when it closes, so an upload registered after that would never be
-        // dropped. There is no race: a connection is marked as closed before that cleanup takes this lock.
+        // Skip a closed connection. The registry drops a connection's uploads when the connection closes, so an upload
+        // that is registered later would never be dropped. There is no race: a connection is marked as closed before
+        // that cleanup takes this lock.
         !upload.connection.is_closed() && registry.refresh_if_known(&info, Instant::now())
     };
     if is_already_installed {
@@ -158,7 +160,7 @@ async fn process_upload(state: &State, upload: Upload, responder: Responder) {
                 "compiling, upload again: the module {hash} is not compiled after {wait:?}"
             );
             responder.refuse(response::SYSTEM_ERROR, &remark);
-            // The filter is still put in use when it is compiled.
+            // The filter is still put in use once it is compiled.
             let _ = install_when_compiled(state, &upload, info, &mut compilation).await;
         }
     }

@@ -5,7 +5,7 @@ use std::cell::Cell;
 use tokio::task::JoinError;
 
 thread_local! {
-    /// Set on the thread of a simulation. A simulation is reproducible only if no other thread takes part.
+    /// Set on the thread of a simulation, which is reproducible only if no other thread takes part.
     pub(crate) static RUNS_INLINE: Cell<bool> = const { Cell::new(false) };
 }
 

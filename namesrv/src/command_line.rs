@@ -62,7 +62,7 @@ fn start(arguments: &Arguments) -> Result<(), String> {
     )
 }
 
-/// The checks of the option `--test`.
+/// Implements `--test`.
 fn check_startup(settings: &NamesrvConfig) -> Result<(), String> {
     let folders = [
         settings.kv_config_path.parent(),
@@ -104,7 +104,7 @@ fn load_config(options: &program::Options) -> Result<Config<NamesrvConfig>, Stri
 async fn serve(config: Arc<Config<NamesrvConfig>>, logging: Logging) -> Result<(), String> {
     let shutdown = Shutdown::new();
     shutdown.on_signals().map_err(error_text)?;
-    // Keep the logging handle as long as the server runs, because a request may change the log level.
+    // Keep this as long as the server runs, because a request may change the log level.
     let logging = Arc::new(logging);
     loop {
         let log_handle = logging.clone();

@@ -70,7 +70,7 @@ impl InMemory {
         self.consensus.leads()
     }
 
-    /// The state of the broker sets, according to the part of the log that it has applied.
+    /// The broker sets according to its applied log entries.
     #[must_use]
     pub fn applied_sets(&self) -> Sets {
         self.consensus.applied_sets()

@@ -1,5 +1,5 @@
-//! Whether the proxy *dismisses* its clients: it ends their connections, because another machine would serve them and
-//! this one cannot. The program that embeds the proxy decides that.
+//! Whether the proxy dismisses its clients. The program that embeds the proxy orders that when this machine cannot
+//! serve them, but another could.
 
 use std::time::Duration;
 
@@ -18,13 +18,13 @@ impl Dismissal {
         *self.0.borrow()
     }
 
-    /// Returns when a connection should end. A client that connects during a dismissal may have no other machine, and
-    /// gets `grace` to learn what is wrong.
+    /// Returns when a connection should end. A client that connects during a dismissal may have no other machine to go
+    /// to, so it gets the time `grace` to learn what is wrong.
     pub(crate) async fn until_due(&self, grace: Duration) {
         if self.is_on() {
             tokio::time::sleep(grace).await;
         }
-        // It cannot fail, because `self` has the sender.
+        // `self` owns the sender, so this cannot fail.
         let _ = self.0.subscribe().wait_for(|is_on| *is_on).await;
     }
 }

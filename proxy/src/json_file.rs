@@ -9,7 +9,7 @@ use minimq_common::config::Origin;
 use minimq_common::grpc::ProxyMode;
 use serde_json::{Map, Value};
 
-/// Pairs of a JSON field name and its configuration key, where they differ.
+/// The JSON fields whose configuration key has another name, as `(field, key)`.
 const RENAMED: [(&str, &str); 4] = [
     ("tlsTestModeEnable", "tls.test.mode.enable"),
     ("tlsCertPath", "tls.server.certPath"),
@@ -20,7 +20,7 @@ const RENAMED: [(&str, &str); 4] = [
 /// The content of the file given with `-pc` (`--proxyConfigPath`).
 #[derive(Default)]
 pub struct JsonFile {
-    /// (Key, value, file and line) of each setting.
+    /// Each setting as `(key, value, origin)`. The origin is its file and line.
     pub values: Vec<(String, String, Origin)>,
     pub(crate) mode: Option<ProxyMode>,
     /// `brokerConfigPath`. Used only if the proxy runs in one process with a broker.

@@ -7,13 +7,16 @@
 //! Terms of this crate:
 //! - A *call* is one gRPC call or HTTP request of a client.
 //! - An SDK sends its *settings*, which say what it publishes or subscribes to, on its long-lived `Telemetry` stream.
-//!   The proxy answers there, and passes transaction checks on.
-//! - A *session* is the proxy's state of one client, with that client's own connections to the brokers.
-//! - A *slot* represents a client on one connection, and keeps its session alive. At first it lasts only as long as the
-//!   client's calls. Once a broker has allowed a request that needs a permission, the client is *admitted*: its slot
-//!   stays until it is idle, the connection ends, or one of its rights is revoked.
+//!   On that stream the proxy answers the settings, and forwards the brokers' transaction checks.
+//! - A *session* is what the proxy keeps for one client, including that client's own connections to the brokers.
+//! - A *slot* represents a client on one connection, and keeps its session alive. At first the slot lasts only as long
+//!   as the client's calls. Once a broker has allowed a request that needs a permission, the client is *admitted*: its
+//!   slot stays until the client is idle or loses a right, or the connection ends.
 //! - A *suspect* broker has failed recently, and is avoided where there is a choice.
 //! - A *charge* counts bytes against a memory limit until it is dropped.
+//! - A *pop* is the broker's request for receiving messages. It makes them invisible to the rest of the group for the
+//!   *invisible time*.
+//! - The proxy *dismisses* its clients by ending their connections, so that they move to another machine.
 //!
 //! Each layer imports only the layers listed above it. `tests/proxy/layers.rs` in the repository checks this.
 //!

@@ -7,9 +7,10 @@ use std::time::Duration;
 pub struct Timings {
     /// The default and maximum timeout of a call.
     pub max_call_timeout: Duration,
-    /// The time in which an HTTP request is tried at the brokers, apart from a receive's wait. It outlasts a failover.
+    /// How long the proxy keeps trying an HTTP request at the brokers, not counting a receive's wait for messages. It
+    /// is longer than a failover.
     pub http_timeout: Duration,
-    /// While an HTTP client makes requests, the proxy renews its registration at the brokers this often.
+    /// While an HTTP client makes requests, the proxy renews the client's registration at the brokers this often.
     pub http_heartbeat: Duration,
     /// A call ends this long before the client gives up, so that the client learns the reason.
     pub deadline_margin: Duration,
@@ -17,7 +18,7 @@ pub struct Timings {
     pub retry_backoff: Duration,
     /// The time limit for reading a call's request.
     pub request_read_timeout: Duration,
-    /// The timeout of a request that other brokers can answer too, or that is repeated anyway.
+    /// The timeout for requests that another broker could answer too, or that are repeated anyway.
     pub short_timeout: Duration,
     /// The longest wait of a receive for messages.
     pub max_receive_wait: Duration,
@@ -29,7 +30,8 @@ pub struct Timings {
     pub short_poll: Duration,
     /// A broker that answers a poll this much too late counts as failed.
     pub poll_grace: Duration,
-    /// How long the proxy waits in the background for a late poll answer, in order to release its messages.
+    /// How long the proxy waits in the background for a late poll answer, so that it can release the messages in that
+    /// answer.
     pub late_poll_answer: Duration,
     /// A route in use is fetched again after this time, and so is the list of all masters.
     pub route_refresh: Duration,
@@ -41,7 +43,8 @@ pub struct Timings {
     pub probe_timeout: Duration,
     /// A broker that has failed is avoided for this long, where there is a choice.
     pub broker_avoidance: Duration,
-    /// A broker that has left the cluster stays in routes for this long, and an unused route is cached as long.
+    /// A broker that has left the cluster stays in routes for this long. An unused route stays in the cache for the
+    /// same time.
     pub route_retention: Duration,
     /// The pause between two reports to the name servers.
     pub report_interval: Duration,
@@ -49,20 +52,21 @@ pub struct Timings {
     pub health_watch: Duration,
     /// The pause after accepting has failed, for example because the process has no file descriptors left.
     pub accept_backoff: Duration,
-    /// The time for the first byte of a connection and its TLS handshake.
+    /// The time within which a new connection must send its first byte and complete its TLS handshake.
     pub handshake: Duration,
-    /// A connection is closed after this long without a call, and a client is forgotten. Both can take up to twice as
-    /// long.
+    /// After this long without a call, a connection is closed, and a client is forgotten. Either can happen up to twice
+    /// as late.
     pub idle: Duration,
     /// A client is remembered for this long after the end of a connection. The SDKs send a heartbeat at least every 30
     /// s.
     pub linger: Duration,
     /// A silent connection gets a ping after this time, and has as long again to answer.
     pub ping: Duration,
-    /// How long calls in flight may take to finish when the proxy closes an idle connection or one over its limit. The
-    /// SDKs' call timeout is 3 s.
+    /// How long calls in flight may take to finish when the proxy closes a connection that is idle or beyond the
+    /// connection limit. The SDKs' call timeout is 3 s.
     pub drain: Duration,
-    /// A connection is closed if a response is not read for this long. That can take up to twice as long.
+    /// A connection is closed if a response is not read for this long. The proxy may take up to twice as long to
+    /// notice.
     pub response_read_timeout: Duration,
     /// Free memory is given back to the system when the load has been low for this long.
     pub memory_release: Duration,
@@ -91,7 +95,7 @@ pub struct Timings {
     /// connection can be closed safely.
     pub quiet_period: Duration,
     /// At shutdown, the gateway waits this long for a client to be silent for `quiet_period`. Then it withholds the
-    /// client's answers and waits as long again, and then it stops reading requests.
+    /// client's answers, and waits as long again. Finally it stops reading requests.
     pub stop_stage: Duration,
 }
 

@@ -25,7 +25,8 @@ pub(super) struct BrokerPlan<'a> {
 }
 
 impl<'a> BrokerPlan<'a> {
-    /// The plan for broker 0, without name servers or metrics port. For reading settings before any server has started.
+    /// The plan for broker 0, without name servers or metrics port. It serves for reading settings before any server
+    /// has started.
     pub(super) fn first(folder: &'a Path) -> Self {
         Self {
             folder,
@@ -103,8 +104,8 @@ impl ClusterBuilder {
             setting("traceTopicEnable", true),
             setting("autoDeleteUnusedStats", true),
             setting("metricsPromExporterPort", plan.metrics_port),
-            // A development machine's disk may be nearly full. So the cluster ignores the percentage in use, and only
-            // requires a minimum of free space at its start.
+            // A development machine's disk may be nearly full. So the brokers ignore the percentage in use. The cluster
+            // only requires a minimum of free space when it starts.
             setting("diskSpaceWarningLevelRatio", 100),
             setting("diskSpaceCleanForciblyRatio", 100),
             setting("brokerRole", role),
@@ -113,8 +114,8 @@ impl ClusterBuilder {
         ]
     }
 
-    /// Why a key given by the user has no effect, if so. A file or environment variable is often meant for a standalone
-    /// broker, and must not point this cluster at that broker's store or name servers.
+    /// Returns a reason if a key that the user has given has no effect. A file or environment variable is often meant
+    /// for a standalone broker, and must not point this cluster at that broker's store or name servers.
     fn why_ignored(&self, key: &str, value: &str) -> Option<&'static str> {
         let is_loopback = |host: &str| {
             host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())

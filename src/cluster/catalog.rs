@@ -1,4 +1,4 @@
-//! Sets up the catalog of an embedded cluster. A master that applies it is a *member*.
+//! Sets up the catalog of an embedded cluster. A master that applies the catalog is one of its *members*.
 
 use std::time::Duration;
 
@@ -17,8 +17,8 @@ use crate::security::Security;
 
 /// Marks a data folder that has a catalog. Every later start then enables catalog storage in the name servers.
 const MARKER_FILE: &str = "has-catalog";
-/// Longer than the default of `catalogWaitMillis`. A separate limit is needed because that wait can be configured to be
-/// endless.
+/// How long the start waits for brokers to apply the catalog. It exceeds the default of `catalogWaitMillis`, the
+/// brokers' own limit, which can be configured to be endless.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Whether a start gives the cluster a catalog. A data folder that has one always keeps it.
@@ -109,7 +109,7 @@ impl ClusterBuilder {
         marked.map_err(|source| DataError::Io { path, source }.into())
     }
 
-    /// Makes the masters members of a catalog, as far as the [`CatalogMode`] asks for that.
+    /// Makes the masters members of a catalog, if the [`CatalogMode`] asks for that.
     pub(super) async fn set_up_catalog(
         &self,
         name_servers: &str,

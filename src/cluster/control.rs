@@ -17,14 +17,14 @@ use crate::defaults::DRAIN_TIMEOUT;
 use crate::error::ClusterError;
 use crate::name_servers;
 
-/// How long the start of a role waits for registrations. The wait is limited, because the roles on the other side may
-/// be stopped, or be electing a master.
+/// How long the start of a role waits for registrations. The wait is limited, because the other roles may be stopped,
+/// or be electing a master.
 const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a name server may take to release its files after its stop.
 const LOCK_RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// One server of a [`Cluster`], by its index in the cluster's list of such addresses.
+/// One server of a [`Cluster`]. The number is its index in the cluster's list of addresses of that kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Role {
@@ -82,8 +82,8 @@ pub(super) struct RoleCommand {
 
 impl Cluster {
     /// Stops one role cleanly, as SIGTERM would stop its program. The other roles keep running, and the role keeps its
-    /// files and its address. Does nothing if the role is already stopped. Like the other calls, this one completes
-    /// even if its future is dropped after the first poll.
+    /// files and its address. Does nothing if the role is already stopped. Like `start_role` and `restart_role`, this
+    /// call completes even if its future is dropped after the first poll.
     ///
     /// ```no_run
     /// # async fn test(cluster: minimq::Cluster) -> Result<(), minimq::RoleError> {
@@ -104,11 +104,11 @@ impl Cluster {
 
     /// Starts a stopped role again, and returns when it accepts requests. Does nothing if the role is running.
     ///
-    /// * The start of a name server waits until the running brokers have registered there, and that of a filter server
-    ///   until its broker knows it. After 3 s it logs a warning and returns.
-    /// * A broker starts with the settings of the builder: what `updateBrokerConfig` changed is gone.
+    /// * A starting name server waits until the running brokers have registered with it, and a starting filter server
+    ///   until its broker knows it. After 3 s, the call logs a warning and returns.
+    /// * A broker starts with the settings of the builder. Changes made with `updateBrokerConfig` are lost.
     /// * The other roles reconnect to a restarted broker by themselves, which takes some seconds. Until then routes
-    ///   lack its filter servers, a master lacks its slaves, and brokers that elect their master may have none.
+    ///   lack its filter servers, a master lacks its slaves, and an elected set may lack a master.
     ///
     /// # Errors
     /// If the cluster has no such role, or the role does not start.
@@ -119,7 +119,7 @@ impl Cluster {
     /// [Stops](Self::stop_role) one role and [starts](Self::start_role) it again.
     ///
     /// # Errors
-    /// Those of both steps.
+    /// The errors of both steps.
     pub async fn restart_role(&self, role: Role) -> Result<(), RoleError> {
         self.send_command(Action::Restart, role).await
     }
@@ -127,7 +127,7 @@ impl Cluster {
     async fn send_command(&self, action: Action, role: Role) -> Result<(), RoleError> {
         let (done, is_done) = oneshot::channel();
         if let Some(commands) = &self.commands {
-            // If the thread has ended, `done` is dropped here.
+            // If the cluster's thread has ended, `done` is dropped here.
             let _ = commands.send(RoleCommand { action, role, done });
         }
         is_done.await.unwrap_or(Err(RoleError::Ended))
@@ -201,8 +201,8 @@ impl Roles {
 }
 
 impl ClusterBuilder {
-    /// Executes commands until the cluster is stopped or dropped. Also restarts the brokers that request it: a master
-    /// that hands over, or a slave whose log differs from its master's.
+    /// Executes commands until the cluster is stopped or dropped. Also restarts a broker that asks for it, such as a
+    /// master that gives up its role, or a slave whose log differs from its master's.
     pub(super) async fn supervise(
         &self,
         folder: &Path,
@@ -330,8 +330,8 @@ impl ClusterBuilder {
         };
         let running = self.start_broker(folder, index, roles, ports).await?;
         let address = roles.brokers[index].address();
-        // A broker configured for any free port moves if its old port is taken. Fail then, because clients and filter
-        // servers know only the old port.
+        // A broker configured for any free port takes another if its old one is in use. Fail then, because clients and
+        // filter servers know only the old port.
         if running.local_addr() != address {
             let _ = running.stop().await;
             let in_use = std::io::ErrorKind::AddrInUse.into();

@@ -30,8 +30,8 @@ pub(super) struct Roles {
     /// The address by which the roles reach each other.
     internal_ip: IpAddr,
     pub(super) name_servers: Vec<Slot<minimq_namesrv::Running>>,
-    /// Guards that let clients in this process, such as the web console, reach the name servers even if their
-    /// advertised addresses are not reachable from here.
+    /// While these guards live, clients in this process, such as the web console, can reach the name servers even if
+    /// the advertised addresses are not reachable from here.
     name_server_ports: Vec<Arc<LocalServer>>,
     uses_elections: bool,
     pub(super) brokers: Vec<Slot<Running>>,
@@ -39,7 +39,8 @@ pub(super) struct Roles {
     /// The host by which clients reach each broker.
     broker_hosts: Vec<String>,
     filter_settings: Vec<Settings>,
-    /// The indexes in `brokers` of the masters when the cluster had started, in the order of their names.
+    /// The indexes in `brokers` of the masters, in the order of their names. They are recorded when the cluster has
+    /// started.
     pub(super) masters: Vec<usize>,
     /// The indexes in `brokers` of the slaves: the first slave of each master, then the second of each, and so on.
     pub(super) slaves: Vec<usize>,
@@ -61,8 +62,7 @@ impl Roles {
         all.join(";")
     }
 
-    /// Lets clients in this process reach each name server at its listen address when they are given its advertised
-    /// address.
+    /// Redirects the clients in this process from each name server's advertised address to its listen address.
     fn register_name_server_ports(&mut self) {
         let has_access_control = self
             .running_brokers()
@@ -97,8 +97,8 @@ impl Roles {
         (self.masters, self.slaves) = (indexes(true), indexes(false));
     }
 
-    /// Waits until `masters` masters each have `slaves` slaves in sync, so that the first sends are replicated. Only
-    /// warns on timeout.
+    /// Waits until there are `masters` masters, each with `slaves` slaves in sync, so that the first sends are
+    /// replicated. A timeout only causes a warning.
     async fn wait_for_slaves(&self, masters: usize, slaves: usize) {
         let (started, limit) = match self.uses_elections {
             true => (Instant::now(), ELECTION_TIMEOUT),
@@ -200,7 +200,7 @@ fn is_master(running: &Running) -> bool {
 }
 
 impl ClusterBuilder {
-    /// Only a failure of the proxy is tolerated.
+    /// Fails if any role but the proxy does not start.
     pub(super) async fn start_roles(&self, folder: &Path) -> Result<Roles, ClusterError> {
         let listen = (self.host, self.ports);
         let name_servers =
@@ -301,7 +301,7 @@ impl ClusterBuilder {
         Ok(())
     }
 
-    /// `port` is used only if its settings ask for any free port.
+    /// `port` is used only if the broker's settings ask for any free port.
     pub(super) async fn start_broker(
         &self,
         folder: &Path,

@@ -1,4 +1,5 @@
-//! Holds one role. While it is stopped, the slot keeps its ports bound, so that it can restart at the same addresses.
+//! Holds one role. While the role is stopped, the slot keeps its ports bound, so that the role can restart at the same
+//! addresses.
 
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -40,7 +40,7 @@ impl Broker {
             "brokerName=broker-a".to_owned(),
             "brokerRole=SYNC_MASTER".to_owned(),
             "enableControllerMode=true".to_owned(),
-            // As on nodes. A failover is quick only with it.
+            // Nodes have this setting too. A failover is quick only with it.
             "minInSyncReplicas=2".to_owned(),
             "listenPort=0".to_owned(),
             "bindAddress=127.0.0.1".to_owned(),

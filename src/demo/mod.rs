@@ -1,5 +1,5 @@
 //! `minimq demo`: a tour of the features on a temporary cluster. Each step does something, checks the result, describes
-//! it in one line, and shows in a second line how to do the same.
+//! it in one line, and shows in a second line how the user can do the same.
 
 mod basics;
 mod delivery;

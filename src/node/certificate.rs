@@ -13,15 +13,15 @@ use super::key::{Generation, KeyError};
 use super::settings::Settings;
 
 /// A host name in every node's certificate. A gRPC client verifies a single host name even if it has several endpoints,
-/// so all nodes share one that an operator can put into DNS.
+/// so all nodes share this name. An operator can put it into DNS.
 const COMMON_HOST: &str = "minimq";
 const DAY: Duration = Duration::from_secs(24 * 3600);
-/// A certificate is backdated by this time, which is the tolerated clock skew, and is renewed at this age.
+/// A certificate is backdated by this time, for machines whose clocks are behind. It is also renewed at this age.
 const MARGIN: Duration = DAY;
 const LIFETIME: Duration = DAY.saturating_mul(90);
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Does nothing if the cluster has no key.
+/// Does nothing without a cluster key.
 pub(super) struct Certificate<'s> {
     settings: &'s Settings<'s>,
     issued_at: SystemTime,
@@ -49,7 +49,7 @@ impl<'s> Certificate<'s> {
         replace_file(&folder.ca_certificates(), &key.authorities(), Readers::All)?;
         match certificate.issue(&key.active, certificate.issued_at) {
             // The disk is full, and the node has to run to free space. So start with the previous certificate, and
-            // backdate `issued_at`, so that `keep_valid` renews it as soon as it can.
+            // backdate `issued_at`, so that `keep_valid` renews the certificate as soon as possible.
             Err(KeyError::Write(error)) if error.lacks_space() && folder.certificate().exists() => {
                 certificate.issued_at = UNIX_EPOCH;
             }
@@ -59,7 +59,7 @@ impl<'s> Certificate<'s> {
     }
 
     /// Issues a certificate and writes its file, which the servers reload when it changes. The file includes the
-    /// private key, so that both change atomically.
+    /// private key, so that the certificate and its key change together.
     fn issue(&self, authority: &Generation, now: SystemTime) -> Result<(), KeyError> {
         let topology = &self.settings.topology;
         let names = [

@@ -2,7 +2,7 @@
 //! number is kept in the data folder.
 //!
 //! The number rises when enough brokers are in sync. It falls only after an administrator has removed the brokers that
-//! the list leaves out, because a shorter list alone may be a mistake.
+//! are no longer in `--peers`, because a shorter list alone may be a mistake.
 
 use std::cmp::Ordering;
 use std::time::Duration;
@@ -20,7 +20,7 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct CopiesAdjuster<'s> {
     settings: &'s Settings<'s>,
-    /// A client for querying the name servers. It exists only while the number is waiting to be lowered.
+    /// A client for querying the name servers. It exists only while the node waits to lower the number of copies.
     client: Option<Client>,
 }
 
@@ -52,8 +52,8 @@ impl<'s> CopiesAdjuster<'s> {
         Ok(())
     }
 
-    /// Fails unless the name servers confirm that the broker set has no members beyond `--peers`. A `brokerId` is an
-    /// index in that list.
+    /// Fails unless the name servers confirm that the broker set has no members that `--peers` does not list. A
+    /// member's `brokerId` is its index in `--peers`.
     async fn require_unlisted_members_removed(&mut self) -> Result<(), Problem> {
         let (set, copies) = (&self.settings.topology.set, self.settings.folder.copies());
         let members = tokio::time::timeout(QUERY_TIMEOUT, self.member_ids()).await;
@@ -77,7 +77,7 @@ impl<'s> CopiesAdjuster<'s> {
         ))
     }
 
-    /// The set's `brokerId`s. Only the leading name server answers, so they are never outdated.
+    /// The set's `brokerId`s. Only the leading name server answers, so the list is never outdated.
     async fn member_ids(&mut self) -> Option<Vec<i64>> {
         let topology = &self.settings.topology;
         if self.client.is_none() {

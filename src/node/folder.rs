@@ -1,5 +1,5 @@
-//! The data folder of a node. It has the same layout as that of `minimq`, which can therefore be turned into a
-//! cluster's first node. `node.properties` records which node owns the folder.
+//! The data folder of a node. It has the same layout as the folder of a plain `minimq`, so such a folder can become
+//! that of a cluster's first node. `node.properties` records which node owns the folder.
 
 use std::cell::Cell;
 use std::path::{Path, PathBuf};
@@ -21,8 +21,7 @@ const LOG_FOLDER: &str = "commitlog";
 const FILE_HEADER: &str =
     "# Written by minimq node: whose folder this is, and on how many disks a message must be.\n";
 
-/// Keeps a plain `minimq` from opening a node's folder, where it would accept messages without replication or access
-/// control.
+/// Keeps a plain `minimq` from opening a node's folder. It would accept messages without replication or access control.
 pub(crate) fn refuse_folder_of_node(folder: &Path) -> Result<(), String> {
     match folder.join(NODE_FILE).exists() {
         true => Err(format!(
@@ -173,9 +172,9 @@ impl NodeFolder {
         if is_new {
             record.write(&folder.path)?;
         }
-        // With `--key`, access control is on, but the first user is added only after the broker has started. A broker
-        // that has been part of its set takes a missing users file for lost users, so create an empty one. Do not do so
-        // if the revision file shows that users were replicated here before: then they really are lost.
+        // With `--key`, access control is on, but the first user is added only after the broker has started. A
+        // returning broker that finds no users file concludes that its users are lost. So create an empty file. The
+        // exception is a revision file, which shows that users were replicated here before: then they really are lost.
         let users = folder.users_folder().join(USERS_FILE);
         if options.key.is_some()
             && !users.exists()
@@ -212,7 +211,7 @@ impl NodeFolder {
         self.tls_folder().join("ca.pem")
     }
 
-    /// The folder in which the single-process `minimq` has archived old messages, if it has any files.
+    /// The folder in which a plain `minimq` has archived old messages. `None` if that folder has no files.
     pub(super) fn local_archive(&self) -> Option<PathBuf> {
         Some(self.path.join(ARCHIVE_FOLDER)).filter(|archive| has_files(archive))
     }
@@ -233,7 +232,8 @@ impl NodeFolder {
     }
 }
 
-/// Builds the record for a folder that has none: it is empty, comes from a plain `minimq`, or has a restored store.
+/// Builds the record for a folder without `node.properties`. Such a folder is empty, comes from a plain `minimq`, or
+/// has a restored store.
 fn first_record(folder: &Path, topology: &NodeTopology) -> Result<NodeRecord, String> {
     let entries = std::fs::read_dir(folder)
         .map_err(|error| format!("cannot read {}: {error}", folder.display()))?;
@@ -263,8 +263,8 @@ fn first_record(folder: &Path, topology: &NodeTopology) -> Result<NodeRecord, St
     Ok(NodeRecord {
         set: topology.set.clone(),
         slot: topology.slot,
-        // An existing store needs only one copy at first, so that it accepts messages while the other nodes replicate
-        // it.
+        // A node with an existing store requires only one copy at first, so that it accepts messages while the other
+        // nodes are still copying the store.
         copies: if has_messages { 1 } else { topology.majority() },
     })
 }

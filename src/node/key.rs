@@ -1,8 +1,8 @@
 //! Creates, reads and rotates the cluster key. It holds a certificate authority (CA), the secret with which servers
 //! sign requests, and the first administrator's password.
 //!
-//! The file is in Java's properties format. During a rotation it has two *generations* of CA and secret: servers accept
-//! both, and use one.
+//! The file is in Java's properties format. A CA and a secret form a *generation*. During a rotation the file has two
+//! generations. Servers accept both, but use only one.
 
 use std::io::{self, ErrorKind, Read};
 use std::os::unix::fs::PermissionsExt;
@@ -240,25 +240,25 @@ impl ClusterKey {
     }
 }
 
-/// Detects a truncated or edited key file, which would otherwise show only as nodes refusing each other.
+/// Detects a truncated or edited key file, whose only other symptom would be that nodes refuse each other.
 fn checksum(lines: &str) -> String {
     let digest = ring::digest::digest(&ring::digest::SHA256, lines.as_bytes());
     hex::encode(&digest.as_ref()[..8]).to_ascii_lowercase()
 }
 
-/// The file beside a key that clients get in order to trust the cluster.
+/// The file with the CA certificates, beside the key file. Clients need it to trust the cluster.
 pub(super) fn authorities_file(key: &Path) -> PathBuf {
     key.with_extension("ca.pem")
 }
 
-/// The file beside a key that has the first administrator's account, for `mqadmin --credentials`.
+/// The first administrator's account file, beside the key file, for `mqadmin --credentials`.
 pub(super) fn admin_file(key: &Path) -> PathBuf {
     key.with_extension("admin.yml")
 }
 
-/// The administrator's password for a new key: the one in `admin_file` if that exists, or else a random one. An
-/// existing file must not be overwritten, since it may hold the only copy of a running cluster's password. Reusing that
-/// password keeps the file valid for the new cluster too.
+/// The administrator's password for a new cluster key. It is taken from `admin_file` if that exists, and is random
+/// otherwise. An existing file must not be overwritten, since it may hold the only copy of a running cluster's
+/// password. Reusing that password keeps the file valid for the new cluster too.
 fn first_password(admin_file: &Path) -> Result<String, KeyError> {
     if !admin_file.exists() {
         return Ok(random_hex::<16>()?);
@@ -315,7 +315,7 @@ pub(super) fn create(path: &Path) -> Result<String, KeyError> {
     ))
 }
 
-/// Returns what to tell the user.
+/// Returns the text to print.
 pub(super) fn rotate(path: &Path, step: RotationStep) -> Result<String, KeyError> {
     const RESTART: &str = "Copy the key to each machine, and restart the nodes one by one, each when the one before is \
         ready.";

@@ -167,8 +167,8 @@ impl Options {
     }
 }
 
-/// If the node computes this broker property itself, returns advice on what to use instead of `--set`. Such a property
-/// cannot be overridden, because the node's other servers or its peers rely on the computed value.
+/// If the node computes this broker key itself, returns advice on what to use instead of `--set`. Such a key cannot be
+/// overridden, because the node's other servers or its peers rely on the computed value.
 pub(super) fn remedy_for_derived(key: &str) -> Option<&'static str> {
     Some(match key {
         "namesrvAddr" | "brokerId" | "enableControllerMode" | "haMasterAddress" => {
@@ -200,7 +200,7 @@ pub(super) fn remedy_for_derived(key: &str) -> Option<&'static str> {
 }
 
 /// Fails if an environment variable enables a security feature and no `--set` option does the same. A node ignores
-/// these variables, so with `--insecure` the operator would wrongly believe it to be protected.
+/// these variables, so with `--insecure` the operator would wrongly believe that the node is protected.
 fn refuse_security_variables(set_options: &[String]) -> Result<(), String> {
     for (key, secure_value) in [
         ("aclEnable", "true"),

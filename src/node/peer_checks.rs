@@ -1,7 +1,8 @@
-//! Polls the other nodes' name servers, and prints a message if one is unreachable or has a different cluster key, peer
-//! list or clock.
+//! Polls the other nodes' name servers. Prints a message if a node is unreachable, if its clock is off, or if it was
+//! started with another `--peers` list or another cluster key (the file of `--key`).
 //!
-//! A different key shows as an invalid certificate, because the key holds the certificate authority.
+//! Each node's TLS certificate is signed by the certificate authority in its cluster key. A node with another cluster
+//! key is therefore recognized by its invalid certificate.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -29,7 +30,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 enum PeerProblem {
     Unreachable,
     DifferentKey,
-    /// The peer closes plain connections, as a node with a cluster key does.
+    /// The peer closes connections without TLS, as a node with a cluster key does.
     OnlyPeerHasKey,
     /// The peer's certificate is expired or not yet valid by this machine's clock.
     CertificateOutOfDate,
@@ -58,7 +59,8 @@ impl<'s> PeerChecker<'s> {
         Ok(Self { settings, client })
     }
 
-    /// Warns if this node's set, by joining, would take routes from the classic clients of another set.
+    /// Warns if another set advertises an address, and this node's `address` (from `--advertise`) is missing or the
+    /// same. The other set's classic clients would then get no route for any topic with queues at this node's set.
     pub(super) async fn warn_of_address_conflict(&self, address: Option<&str>) {
         let topology = &self.settings.topology;
         if topology.is_in_first_set() {

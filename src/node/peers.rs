@@ -19,7 +19,7 @@ pub(super) const MAX_PORT: u16 = u16::MAX - 19;
 const DEFAULT_PORT: u16 = 9876;
 const LOOKUP_INTERVAL: Duration = Duration::from_millis(500);
 
-/// One argument of `--peers` or `--join`. The shell splits a list with spaces into several.
+/// One argument of `--peers` or `--join`. There can be several, because the shell splits a list that contains spaces.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct PeerList(Vec<ListedPeer>);
 
@@ -99,7 +99,7 @@ fn with_ports(lists: &[PeerList], port: Option<u16>) -> Result<Vec<Peer>, String
     }
 }
 
-/// A node's host and base port. That is the address of its name server, if it runs one.
+/// A node's host and base port. Together they are the address of its name server, if it runs one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Peer {
     pub(super) host: String,
@@ -143,7 +143,7 @@ pub(super) fn names<'p>(peers: impl IntoIterator<Item = &'p Peer>) -> String {
 #[derive(Debug)]
 pub(super) struct NodeTopology {
     pub(super) peers: Vec<Peer>,
-    /// Also the node's `brokerId`, and the id of its name server.
+    /// The slot is also the node's `brokerId`, and its name server's id.
     pub(super) slot: usize,
     /// The nodes of `--join`. `None` if this node belongs to the first set.
     first_set_peers: Option<Vec<Peer>>,
@@ -154,7 +154,8 @@ pub(super) struct NodeTopology {
 }
 
 impl NodeTopology {
-    /// Finds this machine in `--peers`. Retries while DNS may not have its address yet, as for a new pod.
+    /// Finds this machine in `--peers`. Retries while DNS may not have the machine's address yet, as for a new
+    /// Kubernetes pod.
     pub(super) async fn find(options: &Options) -> Result<Self, String> {
         let peers = with_ports(&options.peers, options.port)?;
         let first_set_peers =
@@ -188,7 +189,7 @@ impl NodeTopology {
         let local_ip =
             local_address(options, &addresses[slot]).unwrap_or(Ipv4Addr::LOCALHOST.into());
         // Choose the listen address. If the whole cluster is on loopback, listen only there. Otherwise listen on all
-        // addresses of the IP version that leads to the peers.
+        // IPv4 or all IPv6 addresses, depending on which version reaches the peers.
         //
         // A host name that resolves to loopback proves nothing, because Debian maps a machine's own name there. So
         // loopback counts only if this node is listed as a literal address or as `localhost`.
@@ -253,7 +254,7 @@ impl NodeTopology {
     }
 }
 
-/// The first of these addresses that this machine has, and that `--host` allows. IPv4 comes first.
+/// The first of these addresses that belongs to this machine and that `--host` allows. IPv4 is preferred.
 fn local_address(options: &Options, addresses: &[IpAddr]) -> Option<IpAddr> {
     let is_allowed = |ip: &IpAddr| {
         options
@@ -271,7 +272,7 @@ fn local_address(options: &Options, addresses: &[IpAddr]) -> Option<IpAddr> {
 
 /// Why a node does not find itself in the list. Each has a message for the operator.
 enum NoSlot {
-    /// The address of a name may be missing or stale.
+    /// DNS may not have a name's current address yet, so waiting can help.
     AwaitsDns(String),
     Misconfigured(String),
 }
@@ -331,7 +332,7 @@ fn local_slot(
             "--peers does not name this machine{options_hint}: {}. Add it to the list of all nodes",
             describe(&all)
         )),
-        // Two peers resolve to the same address and port. Two nodes cannot share those, so DNS must be stale: this
+        // Two peers resolve to the same address and port. That is impossible for two nodes, so DNS must be stale: this
         // machine has taken over the other peer's former address.
         [a, b]
             if (is_dns_name(a) || is_dns_name(b))

@@ -1,5 +1,5 @@
-//! Tracks whether a running `minimq node` is ready, meaning that it could take over from any other node: its name
-//! server votes and has routes, its broker is in sync, and the initial setup is done.
+//! Tracks whether a running `minimq node` is *ready*, which means that it could take over from any other node. For
+//! that, its name server must be able to vote and have routes, its broker must be in sync, and the setup must be done.
 
 use std::convert::Infallible;
 use std::net::Ipv4Addr;
@@ -23,7 +23,8 @@ const INTERVAL_WHILE_WAITING: Duration = Duration::from_millis(50);
 const INTERVAL_WHEN_READY: Duration = Duration::from_millis(500);
 /// A reason for not being ready is printed once it has lasted this long.
 const ANNOUNCE_AFTER: Duration = Duration::from_secs(5);
-/// A node is cut off once its broker has been out of touch with its set for this long. A failover takes less.
+/// A node counts as cut off once its broker has not heard from the rest of its set for this long. A failover takes less
+/// time.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(3);
 
 pub(super) struct ReadinessMonitor<'s> {
@@ -57,7 +58,7 @@ impl<'s> ReadinessMonitor<'s> {
 
     /// Keeps the node's health problems up to date. Cancel safe.
     pub(super) async fn run(&mut self, roles: &Roles<'_>) -> Infallible {
-        // Side by side, because a check can wait for peers that do not answer.
+        // Run both concurrently, because a readiness check can wait for peers that do not answer.
         tokio::select! {
             never = self.check_forever(roles) => never,
             never = watch_isolation(roles) => never,
@@ -95,8 +96,8 @@ impl<'s> ReadinessMonitor<'s> {
                 self.setup.advance(roles, &member).await,
             );
         }
-        // Check the route only until the node is first ready. Later it is missing during each failover, when the
-        // surviving nodes must stay ready.
+        // Check the route only until the node is first ready. Later the route is missing during each failover, and the
+        // surviving nodes must stay ready then.
         if problems.is_ready() && !self.has_been_ready {
             problems.add(
                 Impact::NotReady,
@@ -106,7 +107,8 @@ impl<'s> ReadinessMonitor<'s> {
         }
         roles.problems.send_replace(problems);
         if !self.has_been_ready {
-            // Report root causes first: membership, then the broker's problems such as a full disk, then the setup.
+            // Report root causes first. The order is set membership, the broker's other problems (such as a full disk),
+            // and the setup.
             let mut problems = member_problems
                 .problems
                 .into_iter()
@@ -151,7 +153,8 @@ impl<'s> ReadinessMonitor<'s> {
     }
 
     /// Returns a reason if the local name server has no route to this node's set. That can happen after a successful
-    /// election, because a master registers with each name server separately, and nothing else waits for that.
+    /// election, because a master registers with each name server separately, and no other readiness check waits for
+    /// those registrations.
     fn why_no_route(&self, roles: &Roles<'_>, running: &Running) -> Option<String> {
         let (name_server, set) = (roles.name_server.as_ref()?, &self.settings.topology.set);
         let config = running.broker.config.get();
@@ -201,7 +204,7 @@ impl<'s> ReadinessMonitor<'s> {
     }
 }
 
-/// Sends the clients of the proxy away while the node cannot serve them, because it is cut off or its site is fenced.
+/// Sends the proxy's clients to other nodes while this node is cut off, or its site is *fenced* (closed for clients).
 async fn watch_isolation(roles: &Roles<'_>) -> Infallible {
     let mut last_in_touch = Instant::now();
     loop {

@@ -240,8 +240,8 @@ impl<'s> Roles<'s> {
         }
     }
 
-    /// Stops all roles. A stopping master first hands its role over to a slave. The name servers must vote on that, so
-    /// this node's name server stops last. The filter server keeps serving until the handover is done.
+    /// Stops all roles. A stopping master first hands its role over to a slave. The name servers must elect that slave,
+    /// so this node's name server stops last. The filter server keeps serving until the handover is done.
     pub(super) async fn stop(mut self) -> Result<(), String> {
         self.problems
             .send_replace(not_ready("the node is stopping"));

@@ -53,7 +53,8 @@ impl Settings<'_> {
         )
     }
 
-    /// The TLS keys that all roles share. Peers do not verify host names, so they trust only the cluster's CA.
+    /// The TLS keys that all roles share. Peers do not verify host names, so they must trust no CA but the cluster's
+    /// own.
     pub(super) fn tls_settings(&self) -> Pairs {
         let mode = self.options.setting("tls.server.mode");
         if self.key.is_none() {
@@ -72,7 +73,7 @@ impl Settings<'_> {
         ]
     }
 
-    /// For the connections that the node itself opens.
+    /// The TLS settings for the connections that the node itself opens.
     pub(super) fn client_tls(&self) -> ClientTls {
         let keys = self.tls_settings();
         ClientTls::of_server(|name| {
@@ -98,8 +99,9 @@ impl Settings<'_> {
             setting("brokerName", &topology.set),
             setting("brokerIP1", &topology.local_peer().host),
             setting("grpcServerPort", ports.proxy()),
-            // Always start with a majority: the broker chooses its failover mode (the kind of master lease) from this
-            // value, and only at startup. If new peers are still copying the log, the node lowers the value afterwards.
+            // Always start with a majority. From this value, the broker decides whether it uses quick failover, and it
+            // decides that only at startup. If new peers are still copying the log, the node lowers the value
+            // afterwards.
             setting(MIN_IN_SYNC, topology.majority()),
             setting("flushDiskType", "SYNC_FLUSH"),
             setting("cleanFileForciblyEnable", false),
@@ -264,10 +266,10 @@ impl Settings<'_> {
     }
 }
 
-/// Why an environment variable for this broker key has no effect, if so.
+/// Returns a reason if an environment variable for this broker key has no effect.
 fn why_variable_is_ignored(key: &str) -> Option<&'static str> {
     match key {
-        // The node itself needs these settings, for its folder, port checks, certificate and other servers, and reads
+        // The node itself needs these settings for its folder, port checks, certificate and other servers. It reads
         // them only from `--set`.
         "brokerName" | "brokerIP1" | "grpcServerPort" | "tls.server.mode" => {
             Some("it has no effect, because a node takes this key only from --set")

@@ -15,7 +15,7 @@ use super::settings::Settings;
 
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// Minimum time between runs of `cluster init`. That command succeeds even if the broker cannot apply the catalog, as
-/// on a full disk. It would then be repeated constantly, and fill the audit log.
+/// on a full disk. Without this pause, the command would then be repeated constantly, and fill the audit log.
 const REPEAT_INIT_AFTER: Duration = Duration::from_secs(15);
 
 pub(super) struct Setup<'s> {
@@ -26,8 +26,8 @@ pub(super) struct Setup<'s> {
     is_done: bool,
 }
 
-/// A failed step, for example for lack of a master or because of an invalid `--apply` file. The node keeps serving, and
-/// retries.
+/// A step that has failed, for example because there is no master or the `--apply` file is invalid. The node keeps
+/// serving, and retries.
 struct Failure {
     reason: String,
     at: Instant,
@@ -88,8 +88,8 @@ impl<'s> Setup<'s> {
             self.create_catalog_if_missing(member)
                 .await
                 .map_err(|why| format!("the catalog cannot be created: {why}"))?;
-            // With a cluster key, which has the initial password, create the administrator. Do so only if the catalog
-            // has never had a user, so that a node that restarts with an empty disk cannot bring that password back.
+            // If there is a cluster key, create the administrator with the password in it. Do so only if the catalog
+            // has never had a user, or a node that restarts with an empty disk could bring that initial password back.
             if let Some(key) = settings
                 .key
                 .as_ref()
@@ -120,7 +120,7 @@ impl<'s> Setup<'s> {
             ));
         }
         if let Some(file) = &settings.options.apply {
-            // The file may deploy filters.
+            // The file may deploy filters, which need the filter server.
             roles.wait_for_filter_server().await;
             let applied = minimq_mqadmin::apply_file(
                 file,

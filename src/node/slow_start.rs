@@ -9,13 +9,13 @@ use minimq_common::ready;
 
 const ANNOUNCE_AFTER: Duration = Duration::from_secs(10);
 
-/// Dropping it cancels the message.
+/// Dropping this guard cancels the message.
 pub(super) struct SlowStartGuard {
     _guard: TicksGuard,
 }
 
 impl SlowStartGuard {
-    /// Runs the timer on another thread, because the start blocks the calling one.
+    /// Runs the timer on another thread, because the start blocks the calling thread.
     pub(super) fn watch(data_folder: &Path) -> Self {
         // `ticks.next()` blocks for `ANNOUNCE_AFTER`, or returns `None` as soon as `_guard` is dropped.
         let (_guard, mut ticks) = blocking_ticks(ANNOUNCE_AFTER);

@@ -1,11 +1,11 @@
-//! Version 1 of the ABI between host and guest: export and import names, error codes, and selectors, which tell the
-//! host functions `text` and `number` what to return.
+//! Version 1 of the ABI between host and guest: export and import names, error codes, and selectors. A *selector* is a
+//! number that tells the host functions `text` and `number` what to return.
 //!
-//! The host calls the guest's export `filter` once for each message, without arguments. The guest fetches what it needs
-//! of that message by calling host functions, which copy it into the guest's memory.
+//! The host calls the guest's export `filter` once for each message, without arguments. The guest calls host functions,
+//! which copy the parts of the message that it needs into its memory.
 //!
-//! Selectors and imports may be added within ABI 1, since a server refuses a module with an unknown import and names
-//! that import. Changing a meaning needs a new `MARKER`.
+//! Selectors and imports may be added within ABI 1. That is safe, because an older server refuses a module with an
+//! unknown import, and names that import. Changing the meaning of an existing one needs a new `MARKER`.
 
 use std::ops::Range;
 
@@ -16,10 +16,10 @@ pub const MARKER: &str = "minimq_filter_abi_1";
 pub const FILTER: &str = "filter";
 /// Exports of type `() -> ()` that initialise the runtime of the module's language. Go, Emscripten and C++ emit
 /// `_initialize` for a WASI reactor. The linker generates `__wasm_call_ctors`, which `_initialize` calls. The host
-/// calls only the first of them that exists, before any other export.
+/// calls only the first of the two that the module has, and does so before it calls any other export.
 pub const SET_UP: [&str; 2] = ["_initialize", "__wasm_call_ctors"];
-/// An optional export that is called once for each instance: `() -> i32`. After a negative value the instance is not
-/// used.
+/// An optional export that is called once for each instance: `() -> i32`. If it returns a negative value, the instance
+/// is not used.
 pub const INIT: &str = "init";
 /// Name of the exported memory.
 pub const MEMORY: &str = "memory";
@@ -50,8 +50,8 @@ pub const FUNCTIONS: [(&str, usize, bool); 9] = [
     ("log", 3, false),
 ];
 
-/// Host functions, listed as in [`FUNCTIONS`], that read a deployed filter's parameters. They work like `property`,
-/// `property_i64` and `property_f64`.
+/// The host functions that read a deployed filter's parameters, in the same format as [`FUNCTIONS`]. They work like
+/// `property`, `property_i64` and `property_f64`.
 const PARAMETER_FUNCTIONS: [(&str, usize, bool); 3] = [
     ("parameter", 4, true),
     ("parameter_i64", 3, true),

@@ -8,7 +8,7 @@ use crate::instance::Instance;
 
 impl Filter {
     /// Creates a runnable instance of a filter that has no parameters, such as one uploaded by a consumer. Equivalent
-    /// to [`Filter::instantiate_in`] with `None` for the `Deployment`, which would supply the parameters.
+    /// to [`Filter::instantiate_in`] without a `Deployment`.
     pub fn instantiate(
         self: &Arc<Self>,
         context: FilterContext,

@@ -8,7 +8,7 @@ use minimq_protocol::internal::sql::DEFAULT_MAX_BODY;
 #[derive(Debug, Clone)]
 pub struct EngineConfig {
     /// The maximum size of a module's binary. The same number also bounds compilation work: a module may have about
-    /// this many instructions, where the values passed by calls and branches count too.
+    /// this many instructions. The values that calls and branches pass count too.
     pub max_module_size: usize,
     /// The maximum number of functions in a module.
     pub max_functions: usize,

@@ -1,5 +1,6 @@
 //! Merges the data segments of a WebAssembly module into one before compilation. The Go compiler emits tens of
-//! thousands of segments, and wasmtime compiles code for each, which takes longer than compiling all functions.
+//! thousands of segments, and wasmtime compiles code for each. That takes longer than compiling all the module's
+//! functions.
 
 use wasmparser::{DataKind, DataSectionReader, Operator, Parser, Payload};
 

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 use crate::observer::Observer;
 
-/// Older log lines are discarded if `take_lines` has not collected them.
+/// This many log lines wait for `take_lines`. Older ones are discarded.
 const MAX_BUFFERED_LINES: usize = 20;
 
 /// The parameters and buffered log lines of a filter that is attached to a group.
@@ -20,8 +20,8 @@ pub struct Deployment {
     pub(crate) observer: Option<Arc<Observer>>,
 }
 
-// `UnwindSafe` is part of this type's public API, but `observer` prevents the automatic impl. The manual impl is
-// correct: the observer only collects log lines and parameter names, which a panic leaves valid.
+// `UnwindSafe` is part of this type's public API, but the field `observer` prevents the automatic impl. The manual impl
+// is correct, because the observer only collects log lines and parameter names, and a panic leaves these valid.
 impl std::panic::UnwindSafe for Deployment {}
 
 impl Deployment {

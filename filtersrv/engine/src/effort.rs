@@ -1,7 +1,7 @@
 //! Estimates the cost of compiling a WebAssembly module, and rejects modules that would cost too much. Compiling cannot
-//! be interrupted, and a few bytes may expand to thousands of instructions: for example a call that passes hundreds of
-//! values, or locals used inside many nested loops. Without this limit, a module of 20 KB can take minutes and
-//! gigabytes.
+//! be interrupted, and a few bytes may expand to thousands of machine instructions. Examples are a call that passes
+//! hundreds of values, or locals that are used inside many nested loops. Without this limit, a module of 20 KB can take
+//! minutes and gigabytes.
 
 use wasmparser::{BlockType, CompositeInnerType, FunctionBody, Operator, Parser, Payload, TypeRef};
 
@@ -151,7 +151,8 @@ impl Signatures {
                 Operator::Loop { blockty } => {
                     (blocks, loop_depth) = (blocks + 1, loop_depth + 1);
                     let arity = self.block_arity(blockty);
-                    // A branch to a loop passes the loop's parameters, and one to any other block passes the results.
+                    // A branch to a loop passes the loop's parameters, whereas a branch to any other block passes that
+                    // block's results.
                     labels.push(Label {
                         values: arity.0,
                         is_loop: true,

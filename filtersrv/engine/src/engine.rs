@@ -23,7 +23,7 @@ pub struct Engine {
 }
 
 impl Engine {
-    /// Starts the engine, and the thread that advances wasmtime's epoch to enforce time limits.
+    /// Starts the engine, and the timer thread that enforces the filters' time limits.
     pub fn new(config: EngineConfig) -> Result<Self, CompileError> {
         let failed = |error: &dyn fmt::Display| CompileError::Compiler(error.to_string());
         let mut settings = Config::new();
@@ -42,8 +42,8 @@ impl Engine {
             // A copy-on-write image of a module's data needs a file descriptor for each module. Instances are created
             // too rarely to justify that.
             .memory_init_cow(false);
-        // The process has a limit on its address space (`ulimit -v`). Wasmtime's default of reserving 4 GiB per
-        // instance, which avoids bounds checks, could exceed it, so reserve only what is used.
+        // If the process has a limit on its address space (`ulimit -v`), reserve only the memory that is used. By
+        // default wasmtime reserves 4 GiB per instance, to avoid bounds checks, and that could exceed the limit.
         if rustix::process::getrlimit(rustix::process::Resource::As)
             .current
             .is_some()
@@ -92,9 +92,9 @@ impl Engine {
         self.shared.filters.lock().get(hash).and_then(Weak::upgrade)
     }
 
-    /// Checks and compiles an upload, and creates an instance as a test. The upload is in binary form, in text form,
-    /// or base64 of the binary form. The same bytes are compiled only once as long as the filter is in use. This
-    /// can take seconds, so do not call it on a network thread.
+    /// Checks and compiles an upload, and creates an instance as a test. The upload is in binary form, in text form, or
+    /// base64 of the binary form. While a filter is in use, the same bytes are not compiled again. This can take
+    /// seconds, so do not call it on a network thread.
     pub fn compile(&self, upload: &[u8]) -> Result<Arc<Filter>, CompileError> {
         let hash = FilterHash::of(upload);
         if let Some(filter) = self.find(&hash) {
@@ -126,7 +126,7 @@ impl Engine {
             .any(|import| abi::reads_parameters(import.name()));
         if let Err(start_error) = Instance::start(&filter, FilterContext::default(), None) {
             match start_error.error {
-                // The test instance has no parameters, so a filter that reads parameters may rightly refuse to start.
+                // The test instance has no parameters, so a filter that reads them may rightly refuse to start.
                 InstanceError::Start(Failure::Guest(_) | Failure::Aborted(_)) if has_parameters => {
                 }
                 InstanceError::TooMany(_) => {

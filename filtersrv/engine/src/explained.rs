@@ -40,8 +40,8 @@ pub(crate) fn describe_code(code: i32) -> String {
     }
 }
 
-/// Converts text from a filter into a single line of bounded length that is safe in a log, a terminal and a message
-/// property.
+/// Converts text from a filter into a single line of bounded length that is safe to put in a log, a terminal and a
+/// message property.
 pub(crate) fn sanitize_line(bytes: &[u8]) -> String {
     let prefix = bytes.get(..abi::MAX_TEXT).unwrap_or(bytes);
     let mut line = String::from_utf8_lossy(prefix).replace(is_layout_control, " ");

@@ -42,7 +42,7 @@ pub(crate) struct EngineState {
     pub(crate) linker: Linker<Host>,
     pub(crate) ticker: Arc<Ticker>,
     pub(crate) budget: Arc<Budget>,
-    /// An entry is usable only while its filter is in use.
+    /// The references are weak, so a filter is found here only while it is in use.
     pub(crate) filters: Mutex<HashMap<FilterHash, Weak<Filter>>>,
 }
 

@@ -26,11 +26,11 @@ use crate::property_index::PropertyIndex;
 use crate::time_limit::TimeLimit;
 
 const MAX_LOG_LINES_PER_SECOND: u32 = 10;
-/// A filter gets more time for a large message: for each this many bytes of the body that it reads, the base time limit
+/// A filter gets more time for a large message: each time it has read this many bytes of the body, the base time limit
 /// is added once more.
 const BODY_BYTES_PER_TIME_STEP: usize = 64 << 10;
-/// Likewise for the memory limit. Parsing needs much memory: a tree of small JSON objects takes 50 times the size of
-/// its text.
+/// The memory limit grows in the same way, once for every this many bytes. Parsing needs much memory: a tree of small
+/// JSON objects takes 50 times the size of its text.
 const BODY_BYTES_PER_MEMORY_STEP: usize = 256 << 10;
 
 /// Rate limit for a filter's log lines, shared by all its instances. Holds the start of the current one-second window,
@@ -66,7 +66,7 @@ pub(crate) struct Host {
     /// caller has set.
     pub(crate) time_limit_scales: bool,
     pub(crate) panic_text: Option<String>,
-    /// The text of the error that the current call returns.
+    /// The filter's explanation of the error that it returns.
     pub(crate) error_text: Option<String>,
     line_buffers: LineBuffers,
     properties: PropertyIndex,
@@ -119,7 +119,8 @@ impl Host {
         (self.limits.memory_multiplier, self.limits.refused_by) = (1, None);
     }
 
-    /// Raises the limits after the filter has copied `bytes` more of a body of `length` bytes.
+    /// Raises the limits after the filter has copied another `bytes` bytes of the body. `length` is the size of the
+    /// whole body.
     fn record_body_read(&mut self, bytes: usize, length: usize) {
         self.body_bytes_read = (self.body_bytes_read + bytes).min(length);
         self.limits.memory_multiplier = 1 + self.body_bytes_read / BODY_BYTES_PER_MEMORY_STEP;
@@ -128,7 +129,7 @@ impl Host {
         }
     }
 
-    /// Logs each line that these bytes complete.
+    /// Logs each output line that `bytes` complete.
     pub(crate) fn print(&mut self, stream: Stream, bytes: &[u8]) {
         for (index, piece) in bytes.split(|byte| *byte == b'\n').enumerate() {
             if index > 0 {

@@ -25,7 +25,7 @@ pub struct Instance {
     store: Store<Host>,
     filter_export: TypedFunc<(), i32>,
     compiled: Arc<Filter>,
-    /// When the memory has grown beyond this, the instance is replaced: half of the limit, or its initial size if
+    /// The instance is replaced when its memory exceeds this size: half of the memory limit, or the initial size if
     /// that is larger.
     recycle_threshold: usize,
     spent: bool,
@@ -49,14 +49,14 @@ impl Instance {
         host.deployment = deployment;
         let mut store = Store::new(&engine.wasm, host);
         store.limiter(|host| &mut host.limits);
-        // Wasmtime calls this when the granted ticks have passed.
+        // Wasmtime calls this when the deadline that was set for the call has passed.
         store.epoch_deadline_callback(|mut store| {
             let more_ticks = store.data_mut().time.check();
             Ok(more_ticks.map_or(UpdateDeadline::Interrupt, UpdateDeadline::Continue))
         });
         let ticks = store.data_mut().time.begin_call();
         store.set_epoch_deadline(ticks);
-        // The epoch advances only while such a guard exists.
+        // The deadline is enforced only while such a guard exists.
         let _ticker_guard = engine.ticker.keep_ticking();
         let filter = initialise(compiled, &mut store);
         store.data_mut().end_call();
@@ -95,8 +95,8 @@ impl Instance {
         self.spent
     }
 
-    /// Starts to process a sequence of messages. The clock for their time limits runs until the returned `Batch` is
-    /// dropped.
+    /// Starts to process a sequence of messages. The timer that enforces their time limits runs until the returned
+    /// `Batch` is dropped.
     pub fn batch(&mut self) -> Batch<'_> {
         self.set_time_limit(None);
         Batch::of(self)
@@ -201,7 +201,7 @@ impl<'i> Batch<'i> {
     }
 }
 
-/// Returns the export `filter`.
+/// Returns the exported function `filter`.
 fn initialise(compiled: &Filter, store: &mut Store<Host>) -> wasmtime::Result<TypedFunc<(), i32>> {
     let instance = compiled.instance_pre.instantiate(&mut *store)?;
     store.data_mut().memory = instance.get_memory(&mut *store, abi::MEMORY);
@@ -220,7 +220,7 @@ fn initialise(compiled: &Filter, store: &mut Store<Host>) -> wasmtime::Result<Ty
     instance.get_typed_func(store, abi::FILTER)
 }
 
-/// If the limiter granted memory that could not be allocated, returns that amount to the engine's budget.
+/// If the engine's budget granted memory that then could not be allocated, gives that amount back to the budget.
 fn release_unallocated_memory(store: &mut Store<Host>) {
     if std::mem::take(&mut store.data_mut().limits.grow_failed) {
         let memory = store.data().memory;
@@ -229,8 +229,7 @@ fn release_unallocated_memory(store: &mut Store<Host>) {
     }
 }
 
-/// The error text that the filter has logged applies only to an error that the filter returned, not to a later trap or
-/// timeout.
+/// The filter's error text applies only if the filter has returned an error, and not to a later trap or timeout.
 fn take_error_text(failure: &Failure, host: &mut Host) -> Option<String> {
     host.error_text
         .take_if(|_| matches!(failure, Failure::Guest(_)))

@@ -1,4 +1,4 @@
-//! Not for users: what the filter server and `mqadmin` need. They may change in any release.
+//! The engine's internal API, for the filter server and `mqadmin`. It may change in any release.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -2,11 +2,12 @@
 //! messages within limits of time and memory. Uses neither network nor files.
 //!
 //! An *upload* is a module's bytes as submitted, whether binary, text or base64. An *instance* is a running copy of a
-//! module: it is the *guest*, and this engine is its *host*. A *deployed* filter is one that an operator has attached
-//! to a topic and a consumer group, as opposed to one that a consumer uploads. Only a deployed filter has parameters.
+//! module. It is also called the *guest*, and this engine is its *host*. A *deployed* filter is one that an operator
+//! has attached to a topic and a consumer group, as opposed to one that a consumer uploads. Only a deployed filter has
+//! parameters.
 //!
 //! Start reading with `abi`, which defines the interface to filters. `engine` compiles an upload, `instance` runs
-//! messages through it, and `host` implements what it imports.
+//! messages through it, and `host` implements the functions that a filter imports.
 #![forbid(unsafe_code)]
 
 #[doc(hidden)]

@@ -112,8 +112,8 @@ pub(crate) fn validate(module: &[u8], config: &EngineConfig) -> Result<(), Compi
     if Parser::is_component(module) {
         return Err(CompileError::Component);
     }
-    // Report an exceeded limit at once, because validating an oversized module may be slow. Hold back a parse error
-    // from `check_limits`: validation gives a better message if the cause is an unsupported feature.
+    // Report an exceeded limit at once, because validating an oversized module may be slow. But if `check_limits` could
+    // not parse the module, validate first. Validation gives a better message if the cause is an unsupported feature.
     let limits_checked = check_limits(module, config);
     if let Err(limit @ CompileError::Limit { .. }) = limits_checked {
         return Err(limit);
@@ -138,7 +138,7 @@ fn refused_feature_error(module: &[u8]) -> Option<CompileError> {
         .map(|(feature, _)| CompileError::Feature { feature })
 }
 
-/// Checks the limits that bound the time to compile, because compiling cannot be interrupted.
+/// Checks the limits that keep the compile time short, because compiling cannot be interrupted.
 fn check_limits(module: &[u8], config: &EngineConfig) -> Result<(), CompileError> {
     for payload in Parser::new(0).parse_all(module) {
         match payload.map_err(|error| invalid(&error))? {

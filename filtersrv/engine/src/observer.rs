@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use crate::abi;
 use crate::explained::sanitize_line;
 
-/// A test run handles thousands of messages a second, so the total of log lines is limited instead of their rate.
+/// A test run handles thousands of messages a second, so the total of its log lines is limited, not their rate.
 const MAX_LINES: u64 = 1000;
 
 /// A line that a filter has logged.
@@ -38,7 +38,7 @@ impl Observer {
         std::mem::take(&mut self.0.lock().lines)
     }
 
-    /// How many lines came after the limit.
+    /// How many lines were dropped because the limit on lines was reached.
     pub fn omitted_lines(&self) -> u64 {
         self.0.lock().line_count.saturating_sub(MAX_LINES)
     }

@@ -13,7 +13,7 @@ pub(crate) enum Stream {
 }
 
 impl Stream {
-    /// The level `PANIC_TEXT` makes the host report the line as the cause if the filter then traps.
+    /// With the level `PANIC_TEXT`, the host reports the line as the cause if the filter then traps.
     pub(crate) fn level_of(self, line: &[u8]) -> i32 {
         match self {
             Self::Stdout => abi::INFO,

@@ -1,5 +1,6 @@
-//! A thread that increments wasmtime's epoch every millisecond while any filter runs, and is parked otherwise. Epoch
-//! deadlines are how a filter that exceeds its time limit is interrupted.
+//! A thread that increments wasmtime's *epoch*, a counter, every millisecond while any filter runs. Otherwise the
+//! thread is parked. Wasmtime interrupts a filter when the epoch reaches the filter's deadline, which is how time
+//! limits are enforced.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -8,8 +9,8 @@ use std::time::Duration;
 
 /// Length of an epoch.
 pub(crate) const TICK: Duration = Duration::from_millis(1);
-/// Minimum number of ticks between waking and parking again. Waking the thread for each of many short filter runs would
-/// cost more than these ticks.
+/// After waking, the thread ticks at least this often before it parks again. Waking it for each of many short filter
+/// runs would cost more than these ticks.
 const MIN_TICKS_BEFORE_PARK: u32 = 16;
 
 #[derive(Debug)]

@@ -1,5 +1,5 @@
-//! Enforces the time limit of a filter. Only the filter's own CPU time counts, so that a busy machine does not make it
-//! fail.
+//! Enforces the time limit of a filter. Only the filter's own CPU time counts, so that a filter does not fail just
+//! because the machine is busy.
 //!
 //! Wasmtime interrupts a call after a given number of ticks (its "epochs", 1 ms of wall-clock time each). Only then is
 //! the thread's CPU time read; if the call has time left, it is granted more ticks. A call that finishes before its
@@ -32,7 +32,8 @@ pub(crate) struct TimeLimit {
     /// When measuring started, which may be several calls ago.
     started_at: Instant,
     cpu_at_start: Duration,
-    /// The wall-clock time granted to the current call so far. By its next check, it has run at least this long.
+    /// The wall-clock time granted to the current call so far. At its next check, the call will have run at least this
+    /// long.
     min_call_duration: Duration,
     /// The thread's CPU time at the current call's first `check`.
     cpu_at_first_check: Option<Duration>,
@@ -90,9 +91,9 @@ impl TimeLimit {
     /// - the CPU time since this call's first check.
     ///
     /// For example, the limit is 10 ms, and a call is first checked 50 ms after `begin`. It has run for at least 10 ms,
-    /// so earlier calls have used at most 40. If the thread has used 47 ms of CPU time, this call has used at least 7,
-    /// and gets about 3 more. On a busy machine the first bound may stay at 0, and the second one then ends an endless
-    /// call.
+    /// so earlier calls have used at most 40. If the thread has used 47 ms of CPU time, this call has used at least 7
+    /// ms, and gets about 3 ms more. On a busy machine the first bound may stay at 0, and the second one then ends an
+    /// endless call.
     fn remaining_ticks(&mut self, elapsed: Duration, cpu_now: Duration) -> Option<u64> {
         // The CPU time of earlier calls is unknown, but cannot exceed the wall-clock time before this call began.
         let max_cpu_of_earlier_calls = elapsed.saturating_sub(self.min_call_duration);

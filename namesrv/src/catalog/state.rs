@@ -16,7 +16,7 @@ pub(super) const MAX_HISTORY: usize = 256;
 
 pub(super) type Key = Arc<str>;
 
-/// The catalogs of all clusters. A clone is cheap.
+/// A clone is cheap.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Catalogs {
     /// Counts the commands that were applied.
@@ -43,7 +43,7 @@ pub(super) struct Catalog {
     pub(super) revision: i64,
     pub(super) entries: BTreeMap<Key, Stored>,
     pub(super) bytes: usize,
-    /// For each of the latest revisions, newest first, the keys that it changed.
+    /// The keys that each recent revision changed, newest first.
     #[serde(skip)]
     history: VecDeque<Vec<Key>>,
     /// The index behind [`Catalog::keys_with_order`]. Snapshots omit it, so it is built at its first use.

@@ -105,7 +105,7 @@ impl UpdateEncoder {
     }
 }
 
-/// Adds the entries of `keys`. In an incremental update, a key that the catalog lacks is listed as removed.
+/// In an incremental update, a key that the catalog lacks is listed as removed.
 fn add_entries<'a>(
     update: &mut Update,
     catalog: &Catalog,

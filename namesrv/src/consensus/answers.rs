@@ -398,7 +398,7 @@ impl Consensus {
     /// The leader, if this name server takes part in a group that can elect masters.
     pub(crate) fn leader(&self) -> Option<ServerId> {
         let metrics = self.working_raft().ok()?.metrics().borrow().clone();
-        // In openraft, a leader that has lost its majority still counts as leader until it hears of a newer one.
+        // In openraft, a leader without a majority stays leader until it hears of a newer one.
         let has_lost_quorum = metrics.current_leader == Some(self.raft_id)
             && metrics
                 .millis_since_quorum_ack
@@ -438,7 +438,7 @@ impl Consensus {
         })
     }
 
-    /// The master and in-sync set of each broker set that the request's body names. An empty body means all sets.
+    /// The master and in-sync set of each broker set named in the body, or of all sets.
     async fn sync_state(&self, request: &Command) -> Result<BrokerReplicasInfo, Refusal> {
         let names: Vec<String> = match &*request.body {
             [] => Vec::new(),

@@ -64,9 +64,9 @@ impl Brokers {
                              messages"
                         );
                     } else if in_sync.len() < brokers[&master].health.min_in_sync() {
-                        // The new master has too few in-sync members, and acknowledges nothing until another joins. The
-                        // missing members therefore still have every acknowledged message. Keep them in sync, so that
-                        // they can be elected if the new master is lost too.
+                        // The new master acknowledges nothing until another member joins it. The missing members
+                        // therefore still have every acknowledged message. Keep them in sync, so that they can be
+                        // elected if the new master is lost too.
                         in_sync.extend(&set.in_sync);
                     }
                     let epoch = next_epoch(set, &heartbeats, may_lose_messages && unclean);
@@ -280,7 +280,7 @@ impl Brokers {
         Ok(None)
     }
 
-    /// Builds the command that removes a member. If the broker reports again, it joins as a new member.
+    /// If the removed broker reports again, it joins as a new member.
     pub(super) fn removal_command(
         &self,
         sets: &Sets,

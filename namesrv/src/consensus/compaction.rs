@@ -33,22 +33,21 @@ impl Consensus {
     }
 }
 
-/// What to do with the log now. The default is to do nothing.
+/// The default is to do nothing.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Compaction {
     pub(super) makes_snapshot: bool,
     pub(super) purges_up_to: Option<u64>,
 }
 
-/// Whether the log needs compaction depends only on the entries up to these two positions.
+/// The need for compaction depends only on the entries up to these two positions.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct LogPosition {
     committed: Option<LogId<u64>>,
     snapshot_end: Option<LogId<u64>>,
 }
 
-/// Decides when to compact. Measuring the log reads every command. So a log that was within its limits is not measured
-/// again until it changes.
+/// Measuring the log reads every command. So a log that was within its limits is not measured again until it changes.
 #[derive(Default)]
 pub(super) struct CompactionPlanner {
     within_limits_at: Option<LogPosition>,

@@ -28,7 +28,7 @@ impl Consensus {
         (1..=all / 2).contains(&self.voter_count())
     }
 
-    /// The number of voters is 0 until the group has formed, which happens a moment after Raft has started.
+    /// 0 until the group has formed, a moment after Raft has started.
     pub(super) fn voter_count(&self) -> usize {
         self.raft.get().map_or(0, |raft| {
             let membership = raft.metrics().borrow().membership_config.clone();
@@ -36,9 +36,9 @@ impl Consensus {
         })
     }
 
-    /// Whether another Raft group may have managed this broker. The caller has found that this group has not admitted
-    /// it yet. The sign is that the broker has seen an election (its epoch is above 0), although this name server has
-    /// had no earlier heartbeat from its store.
+    /// Whether another Raft group may have managed a broker that this group has not admitted. The sign is that the
+    /// broker has seen an election (its epoch is above 0), although this name server has had no earlier heartbeat from
+    /// its store.
     pub(super) fn may_be_of_other_group(&self, heartbeat: &ReportMemberRequest<'_>) -> bool {
         let brokers = self.brokers.lock();
         let set = brokers.sets.get(heartbeat.broker_name);

@@ -40,7 +40,7 @@ const AFTER_STALL_MS: i64 = 2_000;
 /// How long a master may be *isolated*: cut off from its slaves although they reach this name server.
 const MAX_ISOLATION_MS: i64 = 3_000;
 
-/// What this name server knows of a member's health. Times are on the name server's clock, ms.
+/// Times are on this name server's clock, ms.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct MemberHealth {
     sample: HealthSample,

@@ -17,7 +17,7 @@ use super::health::MemberHealth;
 use super::state::{BrokerSet, MAX_MEMBERS, Member, is_valid_text};
 use super::suspicion::{FailoverWatch, MAX_HEARTBEAT_GAP_MS};
 
-/// What this name server has heard from the brokers, by set name and `brokerId`.
+/// The brokers' heartbeats, by set name and `brokerId`.
 #[derive(Debug)]
 pub struct Brokers {
     pub(super) heartbeat_timeout_ms: i64,

@@ -37,7 +37,7 @@ const HEADER_LEN: usize = 20;
 /// Added to the compaction threshold, so that a small file is never compacted. Low in tests, to compact often.
 const COMPACTION_SLACK_BYTES: u64 = if cfg!(test) { 4 << 10 } else { 1 << 20 };
 
-/// A record of the file. It may contain a catalog, and therefore passwords.
+/// A record may contain a catalog, and therefore passwords.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum Record {
     /// The first record: the Raft id and identity of the server that owns the log.
@@ -123,7 +123,7 @@ impl Content {
                 .any(|entry| catalog_command(entry).is_some())
     }
 
-    /// The fewest records from which this content can be rebuilt.
+    /// The fewest records that rebuild this content.
     fn records(&self) -> Vec<Record> {
         let owner = self
             .owner
@@ -231,7 +231,7 @@ struct Writer {
     compaction_threshold: u64,
     /// Whether only the file's owner can read it.
     is_private: bool,
-    /// The error of a failed write or sync. After such a failure, the content on disk is unknown.
+    /// Set after a failed write or sync. The content on disk is then unknown.
     failure: Option<String>,
 }
 

@@ -198,7 +198,7 @@ impl Consensus {
         }
     }
 
-    /// Makes the group's membership match the peer list. An error says what prevents that.
+    /// An error says why the membership cannot match the peer list.
     async fn reconcile_membership(
         &self,
         raft: &Raft<Types>,

@@ -244,7 +244,7 @@ impl Consensus {
         self.log.disk_space.problem()
     }
 
-    /// Returns Raft if it can answer requests, and otherwise the reason why it cannot.
+    /// Returns Raft, or the reason why it cannot answer requests.
     fn working_raft(&self) -> Result<&Raft<Types>, String> {
         match self.disk_full_problem() {
             Some(_) => Err(format!("the disk of {} is full", self.id)),

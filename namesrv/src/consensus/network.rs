@@ -168,7 +168,7 @@ pub(super) enum PeerCallError {
 pub(super) struct Network {
     client: Client,
     peers: Arc<Peers>,
-    /// The members that did not answer last time. A member is logged only when it enters or leaves this set.
+    /// The members that did not answer last time. Only changes of this set are logged.
     unresponsive: Arc<Mutex<BTreeSet<u64>>>,
 }
 
@@ -300,7 +300,7 @@ impl Peer {
 
 type RpcFailure = RPCError<u64, ServerIdentity, RaftError<u64>>;
 
-/// Converts an error for openraft. After any error but a timeout, openraft is to back off before it retries.
+/// Makes openraft back off before retrying, after any error but a timeout.
 fn to_rpc_failure(failure: PeerCallError) -> RpcFailure {
     match failure {
         PeerCallError::Call(error @ CallError::Timeout { .. }) => NetworkError::new(&error).into(),

@@ -32,12 +32,11 @@ const FULL_APPEND_BYTES: usize = 64 << 10;
 pub(super) struct Storage {
     pub(super) log: Arc<Log>,
     /// Whether a purge waits for the snapshot that replaces its entries. openraft's test suite purges without a
-    /// snapshot, and so turns this off.
+    /// snapshot.
     pub(super) awaits_snapshots: bool,
-    /// This member's Raft id, if it has peers. With it, the storage hides from openraft that this member has won its
-    /// term. Otherwise openraft would let a leader resume its term after a restart. If the leader's disk was restored
-    /// meanwhile, it would write new entries under ids that its peers have already committed. So openraft learns only
-    /// that the member was a candidate, and the member has to win another term.
+    /// This member's Raft id, if it has peers. openraft lets a leader resume its term after a restart. If the leader's
+    /// disk was restored meanwhile, it would write new entries under ids that its peers have committed. So the storage
+    /// reports this member as a mere candidate, which has to win another term.
     pub(super) forgets_victory_of: Option<u64>,
 }
 

@@ -120,8 +120,7 @@ impl State {
         Ok(())
     }
 
-    /// If the sender registers as master, returns the address of the set's previous master, provided that it is another
-    /// broker and is still registered.
+    /// If the sender is a master, returns the address of a different, still registered master of its set.
     fn displaced_master(
         &self,
         header: &RegisterBrokerRequest<'_>,
@@ -138,8 +137,8 @@ impl State {
         })
     }
 
-    /// Records what a master declares when it registers: whether its set admits any client, the address of its load
-    /// balancer, and the address that it advertises.
+    /// A registering master declares whether its set admits any client, the address of its load balancer, and the
+    /// address that it advertises.
     fn record_declarations(&self, set: &str, request: &Command) {
         if request.ext.contains(OPEN_ACCESS_FIELD) {
             self.open_sets.write().insert(set.to_owned());

@@ -318,9 +318,8 @@ impl State {
 }
 
 impl State {
-    /// Waits for the permits to run postponed requests. Returns `None` at once if too many connections wait already.
-    /// Their number is limited because a waiting connection is not read: its requests use memory, and a disconnect goes
-    /// unnoticed.
+    /// Waits for the permits to run postponed requests. Returns `None` at once if too many connections wait already. A
+    /// waiting connection is not read, so its requests use memory, and a disconnect goes unnoticed.
     async fn acquire_slow_permits(&self) -> Option<[SemaphorePermit<'_>; 2]> {
         let waiting = self.waiting_permits.try_acquire().ok()?;
         // The semaphore is never closed.

@@ -33,8 +33,7 @@ pub struct Directory {
     pub clusters: BTreeMap<Arc<str>, BTreeSet<Arc<str>>>,
 }
 
-/// Selects the topics for one of the three lists of RocketMQ's unit mode, by the bits of `topicSysFlag`. The numbers
-/// below are request codes.
+/// The topic lists of RocketMQ's unit mode, selected by the bits of `topicSysFlag`. The numbers are request codes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UnitList {
     /// 311: unit topics.

@@ -1,5 +1,5 @@
-//! The context of one call: the client's identity and deadline. It sends requests to brokers on the client's behalf,
-//! and looks up routes.
+//! The context of one call: the client's identity and deadline. A `Call` sends requests to brokers on the client's
+//! behalf, and looks up routes.
 //!
 //! The proxy passes a client's credentials on with each request, and learns from the brokers' answers whether they are
 //! valid.
@@ -33,8 +33,8 @@ pub(crate) struct Call {
     pub(crate) session: Arc<Session>,
     pub(crate) responses: Arc<Responses>,
     pub(crate) deadline: Instant,
-    /// The client's slot on its connection. `None` for HTTP, and in background requests, which must not keep the slot
-    /// alive.
+    /// The client's slot on its connection. `None` for HTTP. Also `None` in background requests, because they must not
+    /// keep the slot alive.
     pub(crate) slot: Option<Arc<ClientSlot>>,
     pub(crate) namespace: String,
     peer: Arc<str>,
@@ -134,7 +134,8 @@ impl Call {
         } else {
             request.ext.push(SDK_CLIENT, &member.identity.client_id);
         }
-        // Tell the broker if the client has no `Telemetry` stream, without which the broker's requests cannot reach it.
+        // Tell the broker if the client has no `Telemetry` stream. Without one, the broker's requests cannot reach the
+        // client.
         if request.code == request::HEART_BEAT && member.activity.lock().stream.is_none() {
             request.ext.push(SDK_WITHOUT_STREAM, "true");
         }
@@ -143,14 +144,14 @@ impl Call {
         request
     }
 
-    /// Sends one request to a broker, without retries. Not an `async fn`, whose future would reserve space for several
-    /// copies of the request.
+    /// Sends one request to a broker, without retries. This is not an `async fn`, because the future of one would
+    /// reserve space for several copies of the request.
     pub(crate) fn call_broker(
         &self,
         address: &Arc<str>,
         request: Command,
     ) -> impl Future<Output = Result<Command>> {
-        // Only a request that needs a permission can admit the client. All do, except the settings query
+        // Only a request that needs a permission can admit the client. All requests need one, except the settings query
         // `DESCRIBE_FOR_SDK` without a topic.
         let needs_permission =
             request.code != request::DESCRIBE_FOR_SDK || request.ext.contains("topic");
@@ -185,8 +186,9 @@ impl Call {
     }
 
     /// Draws conclusions from a broker's answer. A success proves the client's credentials, and admits the client if
-    /// the request needed a permission. The first such broker is remembered, since other brokers may have other
-    /// accounts. A transient failure marks the broker as suspect, unless a stale route explains it.
+    /// the request needed a permission. The first broker that accepts the credentials is remembered, since other
+    /// brokers may have other accounts. A transient failure marks the broker as suspect, unless a stale route explains
+    /// it.
     fn record_result(&self, address: &Arc<str>, needs_permission: bool, result: &Result<Command>) {
         if let Some(slot) = &self.slot {
             match result {
@@ -211,7 +213,7 @@ impl Call {
     }
 
     /// Sends a one-way request, or drops it if there is no connection to the broker. Dropping is safe for requests
-    /// about undelivered messages: the broker takes those messages back by itself when the connection is lost.
+    /// about undelivered messages, because the broker makes those messages visible again when the connection is lost.
     pub(crate) fn send_oneway(&self, address: &str, request: Command) {
         if let Some(connection) = self.session.brokers.connection(address) {
             let _ = connection.oneway(self.with_caller(request));
@@ -282,8 +284,8 @@ impl Call {
         })
     }
 
-    /// Waits for the retry backoff, and returns a fresh route for the next attempt. Returns `refusal` instead if it is
-    /// permanent, time is short, or the proxy is stopping.
+    /// Waits for the retry backoff, and returns a fresh route for the next attempt. Returns `refusal` instead if the
+    /// refusal is permanent, if time is short, or if the proxy is stopping.
     pub(crate) async fn backoff_and_refresh_route(
         &self,
         topic: &str,
@@ -296,8 +298,8 @@ impl Call {
             sleep(self.context.timings.retry_backoff).await;
             return Box::pin(self.fresh_route(topic)).await.map_err(|_| refusal);
         }
-        // The codes up to `UNAUTHORIZED` blame the request or its credentials. Higher ones, such as forbidden, not
-        // found and server errors, may come from a stale route.
+        // The codes up to `UNAUTHORIZED` blame the request or its credentials. Higher codes, such as "forbidden", "not
+        // found" and server errors, may come from a stale route.
         if refusal.code > code::UNAUTHORIZED {
             self.context.routes.refresh_in_background(topic);
         }

@@ -1,5 +1,5 @@
-//! Handles `QueryRoute` and `QueryAssignment`. Every queue in a response has the endpoints that the client itself has
-//! sent, so the proxy works behind port mappings without configuration.
+//! Handles `QueryRoute` and `QueryAssignment`. Every queue in a response carries the proxy's address as the client
+//! itself has sent it. The proxy therefore works behind port mappings without configuration.
 
 use crate::calls::call::Call;
 use crate::calls::membership::filter_of;
@@ -51,7 +51,7 @@ fn build_message_queue(
     id: i32,
 ) -> MessageQueue {
     let is_readable = id < broker.read_queues;
-    // The id -1 means any queue, which is writable if the broker has a write queue.
+    // The id -1 stands for any queue. It counts as writable if the broker has a write queue.
     let is_writable = id.max(0) < broker.write_queues;
     MessageQueue {
         topic: topic.clone(),
@@ -66,7 +66,8 @@ fn build_message_queue(
     }
 }
 
-/// An SDK caches the response for up to 30 s and rejects calls based on it, so the route must not be stale already.
+/// An SDK keeps the response for up to 30 s and rejects its application's calls based on it, so the route must be fresh
+/// to begin with.
 async fn refresh_route(call: &Call, topic: &str) {
     if let Some(cached) = call.context.routes.cached(topic) {
         // This fetches the route into the cache. Whether it has changed does not matter here.
@@ -80,7 +81,7 @@ pub(crate) async fn route(call: &Call, request: QueryRouteRequest) -> Result<Que
     refresh_route(call, topic).await;
     // A broker checks the client's rights, and reports which message types the topic accepts.
     let (route, description) = call.refresh_description(topic).await?;
-    // The Java SDK shows errors of this call, but hides why its settings were refused.
+    // The Java SDK hides why its settings were refused, but shows errors of this call. So repeat that refusal here.
     call.context
         .refused_starts
         .repeat_refusal(&call.session.member.identity, &request.topic)?;
@@ -105,7 +106,7 @@ pub(crate) async fn route(call: &Call, request: QueryRouteRequest) -> Result<Que
 }
 
 /// Assigns one entry for each readable broker, with queue id -1 (any queue). This also suits a FIFO group, because the
-/// broker itself holds back each message group that has a message in flight.
+/// broker itself holds back the later messages of a message group while one is in flight.
 pub(crate) async fn assignment(
     call: &Call,
     request: QueryAssignmentRequest,

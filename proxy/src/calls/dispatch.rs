@@ -75,8 +75,8 @@ pub(crate) async fn handle_call(
     };
     let (bytes, mut memory_reservation) = read.await.map_err(too_slow)??;
     let call = call?;
-    // The handlers' futures are boxed, or this function's future would be as large as the largest of them. Only the
-    // small handler of acknowledgements is not.
+    // The handlers' futures are boxed, or this function's future would be as large as the largest of them. The
+    // exception is the handler of acknowledgements, whose future is small.
     //
     // `unary_if_room` refuses a large response when the proxy is at its memory limit, so it is used only for calls that
     // are safe to retry.

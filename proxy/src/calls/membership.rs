@@ -2,13 +2,13 @@
 //! reports them in heartbeats, and unregisters the client when it terminates. Any call can trigger the registration,
 //! because the proxy may have restarted since the client began.
 //!
-//! To *describe* is to send `DESCRIBE_FOR_SDK`, for which a broker checks the client's rights and returns the settings
-//! of a topic and a group.
+//! To *describe* is to send the request `DESCRIBE_FOR_SDK`. A broker then checks the client's rights and returns the
+//! settings of a topic and a group.
 //!
 //! 1. When the client first uses a topic, `ensure_publishing` or `ensure_subscribed` describes it, and records it in
 //!    `session.member.activity`.
-//! 2. `send_heartbeat` reports that state to the masters of all the client's topics. A producer is reported as a member
-//!    of one producer group for each topic, named after the topic. Brokers send transaction checks to that group.
+//! 2. `send_heartbeat` reports that state to the masters of all the client's topics. For each topic, a producer is
+//!    reported as a member of a producer group with the topic's name. Brokers send transaction checks to that group.
 //! 3. `terminate` unregisters the client from its groups, and clears the state.
 
 use std::collections::BTreeSet;
@@ -37,7 +37,7 @@ use crate::upstream::routes::Route;
 use crate::wire::status::{Refusal, Result, code, success};
 use crate::wire::{FILTER_SQL, FilterExpression, HeartbeatRequest, Outcome, message_type};
 
-/// A filter as brokers name it: its type and its text.
+/// A filter in the brokers' form: its type and its text.
 pub(crate) type Filter<'a> = (&'static str, &'a str);
 
 pub(crate) fn filter_of(filter: &Option<FilterExpression>) -> Filter<'_> {
@@ -108,7 +108,7 @@ impl Call {
             {
                 Err(failed) if failed.is_transient() => refusal = failed,
                 // A broker that lacks the group looks for it only within its own cluster. Try the next master, which
-                // may be in another one.
+                // may be in another cluster.
                 Err(failed) if failed.code == code::CONSUMER_GROUP_NOT_FOUND => refusal = failed,
                 Err(failed) => return Err(failed),
                 Ok(answer) => {
@@ -139,8 +139,8 @@ impl Call {
         }
     }
 
-    /// Sends a heartbeat or a receive without letting it create a missing group with default settings. A broker that
-    /// lacks the group first gets a describe request, which makes it copy the group's settings from the other brokers.
+    /// Sends a heartbeat or a pop request. A broker that lacks the group must not create it with default settings. So
+    /// that broker first gets a describe request, which makes it copy the group's settings from the other brokers.
     pub(crate) async fn call_with_group(
         &self,
         address: &Arc<str>,
@@ -162,8 +162,8 @@ impl Call {
         self.call_broker(address, request).await
     }
 
-    /// The route and description of a topic, which is created if necessary. A consumer passes its group and filter, so
-    /// that the broker checks these too. Transient failures are retried while the call has time left.
+    /// The route and description of a topic. The topic is created if necessary. A consumer passes its group and filter,
+    /// so that the broker checks these too. Transient failures are retried while the call has time left.
     pub(crate) async fn describe(
         &self,
         topic: &str,
@@ -191,8 +191,8 @@ impl Call {
         }
     }
 
-    /// Creates a topic at once at all brokers of one cluster that allow automatic creation. Adding brokers later would
-    /// change which queue a FIFO message group maps to, and so break its order.
+    /// Creates a topic in one cluster, at the same time at all its brokers that allow automatic creation. Adding
+    /// brokers later would change which queue a FIFO message group maps to, and so break its order.
     async fn create_topic(&self, topic: &str) -> Result<Arc<Route>> {
         let mut query = DescribeForSdkRequest {
             topic: Some(topic),
@@ -224,7 +224,7 @@ impl Call {
         } else {
             query.creates = true;
             let request = Command::request_with(request::DESCRIBE_FOR_SDK, &query);
-            // Use half of the time, so that an unresponsive broker leaves time to fetch the route.
+            // Leave half of the time for fetching the route, in case a broker hangs.
             let call = self.with_timeout(self.time_left() / 2);
             let answers = join_all(
                 masters
@@ -293,7 +293,7 @@ impl Call {
         let charges = self.charge_subscription(topic.len())?;
         loop {
             let (route, Description { rules, .. }) = self.describe(topic, None).await?;
-            // Describing succeeds with only the right to subscribe. The heartbeat checks the right to publish.
+            // Describing succeeds even for a client that may only subscribe. The heartbeat checks the right to publish.
             match self.heartbeat_at(route.masters(), &data).await {
                 Ok(()) => {
                     let published = PublishedTopic {
@@ -468,8 +468,8 @@ fn ignore_unless_unauthorized(result: Result<()>) -> Result<()> {
 }
 
 pub(crate) async fn heartbeat(call: &Call, heartbeat: HeartbeatRequest) -> Result<Outcome> {
-    // A consumer may use other proxies for some of its topics. So also forward the heartbeat to the masters that have
-    // none of the topics known here.
+    // A consumer may use other proxies for some of its topics. So also forward the heartbeat to the remaining masters,
+    // which have none of the topics that this proxy knows of.
     call.broadcast_heartbeat(&heartbeat).await;
     let data = call.heartbeat_data();
     let is_admitted = call.slot.as_ref().is_some_and(|slot| slot.is_admitted());

@@ -1,11 +1,11 @@
 //! Keeps brokers informed about a client whose calls a load balancer spreads over several proxies. Its heartbeats may
-//! then reach a proxy without its `Telemetry` stream, which causes two problems:
+//! then reach a proxy that does not have its `Telemetry` stream, which causes two problems:
 //!
-//! - Brokers keep a push consumer's in-flight messages invisible only while they know that it is alive. The regular
-//!   heartbeat and unregistration go to the masters of the client's topics, but this proxy may know only some of them.
-//!   So `broadcast_heartbeat` and `broadcast_termination` notify all other masters.
-//! - A transaction check can reach a producer only through the proxy that has its stream, which may get none of its
-//!   heartbeats. So that proxy sends heartbeats for the producer by itself (`announce_stream`).
+//! - Brokers keep a push consumer's in-flight messages invisible only while they know that the consumer is alive. The
+//!   regular heartbeat and unregistration go to the masters of the client's topics, but this proxy may know only some
+//!   of those topics. So `broadcast_heartbeat` and `broadcast_termination` notify all other masters.
+//! - A transaction check can reach a producer only through the proxy that has its stream. That proxy may get none of
+//!   the producer's heartbeats, so it sends heartbeats for the producer by itself (`announce_stream`).
 
 use std::convert::Infallible;
 
@@ -20,15 +20,16 @@ use crate::calls::call::Call;
 use crate::wire::{HeartbeatRequest, client_type};
 
 impl Call {
-    /// Sends `request` to the masters that are not known to have a topic of this consumer. They may belong to other
-    /// clusters, so refusals are ignored.
+    /// Sends `request` to all masters except those of this consumer's known topics. They may belong to other clusters,
+    /// so refusals are ignored.
     async fn notify_other_masters(&self, request: Command) {
         let short_timeout = self.context.timings.short_timeout;
         let Ok(Ok(mut masters)) = timeout(short_timeout, self.context.routes.all_masters()).await
         else {
             return;
         };
-        // If this proxy knows the client as a consumer, the regular request covers the masters of its known topics.
+        // If this proxy knows the client as a consumer, the regular heartbeat or unregistration reaches the masters of
+        // its known topics.
         if self.session.member.activity.lock().group.is_some() {
             let topic_masters = self.masters().await;
             masters.retain(|address| !topic_masters.contains(address));
@@ -43,7 +44,7 @@ impl Call {
         .await;
     }
 
-    /// Tells the masters that the regular heartbeat does not reach that a push consumer is alive.
+    /// Reports a live push consumer to the masters that miss its regular heartbeat.
     pub(crate) async fn broadcast_heartbeat(&self, heartbeat: &HeartbeatRequest) {
         let member = &self.session.member;
         // If the client's `Telemetry` stream is at this proxy, its settings have listed all topics.
@@ -84,7 +85,7 @@ impl Call {
         }
     }
 
-    /// Unregisters a terminating consumer at the masters that are not known to have its topics.
+    /// Unregisters a terminating consumer at all masters except those of its known topics.
     pub(crate) async fn broadcast_termination(&self, termination: &HeartbeatRequest) {
         let Ok(group) = self.group(&termination.group) else {
             return;

@@ -53,10 +53,12 @@ const PART_BYTES: usize = 64 << 10;
 /// Roughly how much longer a gRPC message is than its stored record.
 const MESSAGE_OVERHEAD_BYTES: usize = 128;
 const HANDLE_CAPACITY: usize = 96;
-/// No further message is added to a response of this size. Only decompressed bodies reach it.
+/// No further message is added to a response of this size. A response can grow so large only when its bodies are
+/// decompressed.
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
 /// When a client adds a subscription, the proxy sends the brokers a heartbeat at once. A heartbeat lists all of the
-/// client's subscriptions, so a client with more than this many waits for its next regular heartbeat instead.
+/// client's subscriptions, so for a client with more than this many, the proxy waits for the next regular heartbeat
+/// instead.
 const MAX_SUBSCRIPTIONS_FOR_EAGER_HEARTBEAT: usize = 64;
 
 struct ReceiveRequest {
@@ -64,8 +66,8 @@ struct ReceiveRequest {
     group: String,
     topic: String,
     resource: Option<Resource>,
-    /// The tag filter, applied again here because brokers compare only hashes of tags. Kept as text, which is much
-    /// smaller than a parsed list.
+    /// The tag filter, applied again here because brokers compare only hashes of tags. It is kept as text, which is
+    /// much smaller than a parsed list.
     tags: Option<String>,
     /// True for push consumers, false for simple consumers.
     auto_renew: bool,
@@ -76,7 +78,7 @@ struct ReceiveRequest {
     _charge: RequestCharge,
 }
 
-/// The choices of a receive that gRPC has no fields for.
+/// The options of a receive that the gRPC request has no fields for.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct ReceiveOptions {
     /// A new group starts with the first message, instead of at the end of the queues.
@@ -242,8 +244,8 @@ fn validate_request(
 }
 
 /// Polls brokers until one has messages or `until` has passed. A push consumer makes one call for each broker. A simple
-/// consumer makes a single call, which must not wait at an empty broker while another has messages, so the brokers are
-/// polled in turn, starting with `requested_broker`.
+/// consumer makes a single call, which must not wait at an empty broker while another has messages. For that call the
+/// brokers are polled in turn, starting with `requested_broker`.
 async fn wait_for_messages(
     receive: &Arc<ReceiveRequest>,
     requested_broker: &str,
@@ -293,8 +295,8 @@ async fn wait_for_messages(
                 Err(failed) => refusal = Some(failed),
             }
         }
-        // No broker had messages. Refetch the route if it may be stale: the client has named an unknown broker (perhaps
-        // from another proxy's newer route), a refusal suggests it, or no broker is readable.
+        // No broker had messages. Refetch the route if it may be stale. The signs are an unknown broker in the request
+        // (perhaps from another proxy's newer route), certain refusals, or no readable broker.
         let is_requested_unknown = is_first_round
             && !requested_broker.is_empty()
             && route.broker(requested_broker).is_none();
@@ -331,7 +333,7 @@ async fn wait_for_messages(
     }
 }
 
-/// The brokers to poll in one round, in their order, and how long each may wait.
+/// The brokers to poll in one round, in order, and how long each poll may wait.
 fn plan_round<'r>(
     receive: &ReceiveRequest,
     route: &'r Route,
@@ -376,7 +378,8 @@ async fn pop(
     poll: Duration,
 ) -> Result<Option<ReceivedBatch>> {
     let address = broker.master()?;
-    // A separate task receives the answer even if the call is cancelled. Dropping its result releases the messages.
+    // A separate task receives the answer even if the call is cancelled. The task's result is then dropped, which
+    // releases the messages.
     let fetch = tokio::spawn(fetch_batch(
         receive.clone(),
         broker.name.clone(),
@@ -422,7 +425,8 @@ async fn fetch_batch(
         Err(refusal) if refusal.broker_code == Some(POLLING_TIMEOUT) => return Ok(None),
         Err(refusal) => {
             if refusal.code == code::PROXY_TIMEOUT {
-                // Disconnect, so that the broker stops renewing messages that no client has received.
+                // Disconnect, so that the broker stops extending the invisible time of messages that no client has
+                // received.
                 receive.call.session.brokers.close(&address);
             }
             return Err(refusal);
@@ -527,8 +531,8 @@ impl ReceivedBatch {
         &self.broker
     }
 
-    /// Takes the messages for an HTTP response, and tells the broker that they are delivered. Releases those that do
-    /// not fit.
+    /// Takes the messages for an HTTP response, and tells the broker that they are delivered. Messages that do not fit
+    /// in the response are released.
     pub(crate) fn deliver(&mut self) -> Vec<Message> {
         let mut host_text = HostTextCache::default();
         let mut messages = Vec::new();
@@ -582,8 +586,8 @@ impl ReceivedBatch {
             }
             if part.len() >= PART_BYTES {
                 len += part.len();
-                // Split large parts. HTTP/2 buffers a part of any size at once, which would hide that the client has
-                // stopped reading.
+                // Split large parts. HTTP/2 takes a whole part into its buffer, whatever its size. A large part would
+                // therefore hide that the client has stopped reading.
                 let whole = call
                     .responses
                     .charge_until_dropped(std::mem::take(&mut part));
@@ -595,8 +599,8 @@ impl ReceivedBatch {
                 is_full |= len >= MAX_RESPONSE_BYTES || !call.responses.has_room();
             }
         }
-        // The Python push consumer fails without this frame. The Rust SDK would mistake it for each message's delivery
-        // time.
+        // The Python push consumer fails unless the response includes a delivery timestamp. The Rust SDK gets none,
+        // because it would mistake the timestamp for each message's delivery time.
         if call.session.member.language != Language::Rust {
             let time = ReceiveMessageResponse {
                 delivery_timestamp: Some(Time::of_ms(self.pop_time)),
@@ -672,7 +676,7 @@ impl ReceivedBatch {
 impl Drop for ReceivedBatch {
     fn drop(&mut self) {
         // The client has not read an oversized message, probably because of its gRPC size limit. Releasing the message
-        // would redeliver it at once, forever, so count a failed attempt instead.
+        // would redeliver it at once, forever, so report a failed attempt instead.
         if self.is_oversized
             && !self.receive.call.context.stopping.is_cancelled()
             && let Some(position) = self.encoded.pop()
@@ -682,8 +686,8 @@ impl Drop for ReceivedBatch {
             let failure = self.receipt(position).nack_request(Backoff::GroupPolicy);
             self.send_oneway(failure.with_ext(LAST_ERROR, reason));
         }
-        // Release the encoded messages too, because an SDK hands messages to its program only when the whole response
-        // has arrived.
+        // Release the encoded messages too, because an SDK hands messages to its application only when the whole
+        // response has arrived.
         for position in self
             .records
             .iter()

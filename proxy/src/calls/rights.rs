@@ -1,8 +1,8 @@
 //! Detects that a gRPC client has lost an access right. The proxy has no ACL of its own: only brokers check rights.
 //!
 //! An admitted client's slot must not outlast its rights, even if the client makes no further call that a broker could
-//! refuse. So the proxy keeps a *watch* open at each of the client's brokers: a heartbeat on behalf of the client,
-//! which the broker holds like a long poll. If a broker refuses it as unauthorized, the slot is revoked.
+//! refuse. So the proxy keeps a *watch* open at each of the client's brokers. A watch is a heartbeat on behalf of the
+//! client, which the broker holds like a long poll. If a broker refuses it as unauthorized, the slot is revoked.
 
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ impl Call {
             let authenticating_broker = slot.authenticating_broker();
             slot.revoke_after(async move {
                 let refusal = wait_for_revocation(&call, authenticating_broker).await;
-                // Forget all topics. The client's next calls register again those that it may still use.
+                // Forget all the client's topics. Its next calls will register again the topics that it may still use.
                 let mut activity = call.session.member.activity.lock();
                 activity.published.clear();
                 activity.subscriptions.clear();
@@ -60,8 +60,8 @@ async fn wait_for_revocation(call: &Call, authenticating_broker: Option<Arc<str>
                 let _ = timeout(timings.route_refresh, woken).await;
             }
         };
-        // A client without topics has no masters, but can still lose its account. Watch the broker that first accepted
-        // the account.
+        // A client without topics has no masters to watch, but its account can still be deleted. Watch the broker that
+        // first accepted the account.
         let fallback_broker = authenticating_broker
             .as_ref()
             .filter(|_| masters.is_empty());
@@ -75,7 +75,7 @@ async fn wait_for_revocation(call: &Call, authenticating_broker: Option<Arc<str>
     }
 }
 
-/// Other errors than `UNAUTHORIZED` are retried.
+/// Retries after any error except `UNAUTHORIZED`.
 async fn watch_broker(call: &Call, address: &Arc<str>, request: &Command) -> Result<()> {
     let timings = &call.context.timings;
     loop {

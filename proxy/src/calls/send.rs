@@ -329,14 +329,14 @@ fn validate(
 /// Where an attempt goes depends on the first case that applies:
 ///
 /// 1. A message of a FIFO message group goes to that group's fixed queue, to keep the order.
-/// 2. For a topic with deduplication, the message's id selects the broker set, because a set recognises only duplicates
-///    of what it has stored itself.
+/// 2. For a topic with deduplication, the message's id selects the broker set, because a set recognises a duplicate
+///    only if it has stored the original.
 /// 3. Other messages go round-robin. After `Retry::Elsewhere` (the broker has refused and stored nothing), another
 ///    broker is tried at once.
 ///
 /// After `Retry::OutcomeUnknown` the messages may have been stored. They are still sent again, except for a
-/// transactional message to a topic without deduplication. `may_be_stored` is set after any such attempt, whatever
-/// the later ones say.
+/// transactional message to a topic without deduplication. `may_be_stored` is set after any attempt with an unknown
+/// outcome, and later attempts do not reset it.
 async fn send_with_retries(
     call: &Call,
     topic: &str,
@@ -422,8 +422,8 @@ async fn send_with_retries(
     }
 }
 
-/// Selects one of all write queues of `brokers`. `pick_index` gets the total number of queues and returns an index
-/// below it. Returns the broker and the queue id.
+/// Selects a write queue from among all those of `brokers`. `pick_index` gets the total number of queues and returns an
+/// index below it. Returns the broker and the queue id.
 fn select_queue<'r>(
     brokers: impl Iterator<Item = &'r Broker> + Clone,
     pick_index: impl FnOnce(i32) -> i32,
@@ -465,7 +465,8 @@ fn queue_for_dedup<'r>(
     })
 }
 
-/// The consistent hash of Lamping and Veach (arXiv:1406.2294). When queues are added at the end, few groups move.
+/// The consistent hash of Lamping and Veach (arXiv:1406.2294). When queues are added at the end, few message groups
+/// move to another queue.
 fn jump_hash(key: i32, count: i32) -> i32 {
     let mut key = i64::from(key) as u64;
     let mut bucket = 0;

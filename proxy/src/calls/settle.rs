@@ -131,8 +131,7 @@ impl<'a> Receipt<'a> {
             .with_header(&header)
     }
 
-    /// First tries to batch the acknowledgement with the client's concurrent ones. If that does not succeed, sends it
-    /// alone.
+    /// Tries to batch the acknowledgement with the client's other current ones. If that fails, sends it alone.
     async fn acknowledge(&self, call: &Call, batches: Option<&AckBatches>) -> Result<()> {
         let ack = Ack {
             group: &self.group,
@@ -177,8 +176,8 @@ impl<'a> Receipt<'a> {
     }
 }
 
-/// Converts `result` to a status. An invalid handle is reported as OK to the Rust SDK's push consumer: that SDK retries
-/// even `INVALID_RECEIPT_HANDLE`, and the retries would block its later calls.
+/// Converts `result` to a status. The Rust SDK's push consumer gets OK for an invalid handle. That SDK retries even
+/// `INVALID_RECEIPT_HANDLE`, and the retries would block its later calls.
 fn status_of(call: &Call, handle: &str, result: Result<()>) -> Option<Status> {
     let hides_invalid_handle =
         call.session.member.language == Language::Rust && handle.ends_with(PUSH_HANDLE_SUFFIX);
@@ -289,8 +288,8 @@ pub(crate) async fn change_invisible_duration(
         let command = match (is_push, call.session.member.language) {
             // The Node.js SDK mistakes the delay's seconds for milliseconds, so let the broker choose the delay.
             (true, Language::NodeJs) => receipt.nack_request(Backoff::GroupPolicy),
-            // The push consumers of these SDKs make this call only when the handler has failed, so treat it as a nack.
-            // The broker can then dead-letter the message immediately after its last attempt.
+            // The push consumers of these SDKs make this call only when the handler has failed, so report a failed
+            // delivery. The broker can then dead-letter the message immediately after its last attempt.
             (
                 true,
                 Language::Java

@@ -31,8 +31,8 @@ use crate::wire::{
     TelemetryCommand, Time, client_type,
 };
 
-/// The capacity of the queue to the client. A transaction check that does not fit is dropped, and the broker repeats
-/// it.
+/// The capacity of the queue of commands for the client. A transaction check that does not fit is dropped, and the
+/// broker repeats it.
 const MAX_QUEUED_COMMANDS: usize = 1024;
 
 /// Roughly the memory of one decoded list item in the settings. On the wire it may have only 2 bytes.
@@ -48,7 +48,7 @@ fn to_grpc_status(refusal: Refusal) -> tonic::Status {
 
 fn settings_of(command: TelemetryCommand) -> Option<(Settings, usize)> {
     let mut settings = command.settings?;
-    // Drop the client's policy, since the answer replaces it.
+    // Drop the client's backoff policy, since the answer replaces it.
     settings.backoff_policy = None;
     let items = [
         settings
@@ -67,14 +67,15 @@ fn settings_of(command: TelemetryCommand) -> Option<(Settings, usize)> {
     Some((settings, items.into_iter().flatten().sum()))
 }
 
-/// Answers the client's commands until one side ends the stream, or the client loses a right that it uses.
+/// Answers the client's commands until one side ends the stream, or the client loses an access right that it uses.
 pub(crate) fn open(
     connection: &Arc<ConnectionContext>,
     headers: &Headers,
     commands: RequestReader,
 ) -> Result<Frames> {
     // Create a `Call` only to validate the headers. While a `Call` lives, its client is registered on the connection.
-    // That must wait until the first settings arrive, because only then does a broker check the client's account.
+    // The client must not stay registered before its first settings arrive, because only then does a broker check the
+    // client's account.
     drop(Call::new(connection, headers)?);
     let connection = connection.clone();
     let headers = headers.clone();
@@ -158,8 +159,8 @@ async fn next_settings(
     Ok(None)
 }
 
-/// Answers each settings message, beginning with `first`. Refusing the first settings ends the stream. Later refusals
-/// are only reported.
+/// Answers each settings message, beginning with `first`. If the first settings are refused, the stream ends. A refusal
+/// of later settings is only reported to the client.
 async fn answer_commands(
     call: &Call,
     first: (Settings, RequestCharge),
@@ -211,7 +212,7 @@ async fn answer_commands(
                     ..Default::default()
                 };
                 sender.send(&command, is_first, pause).await;
-                // Some SDKs wait for their first settings without a limit, unless the stream fails.
+                // Some SDKs wait forever for the answer to their first settings, unless the stream fails.
                 match (is_first, refusal.code) {
                     (false, _) => continue,
                     (true, code::UNAUTHORIZED) => {
@@ -241,12 +242,12 @@ async fn answer_commands(
 }
 
 /// Remembers that a Java client's first settings were refused, so that its next `QueryRoute` calls fail with the same
-/// reason. The Java SDK hides errors of this stream, but shows those of that call.
+/// reason. The Java SDK hides errors of this stream, but shows those of `QueryRoute`.
 async fn record_refused_start(call: &Call, settings: &Settings, refusal: &Refusal) {
     let member = &call.session.member;
     let call = call.with_timeout(call.context.timings.settings_attempt);
-    // Record it only if a broker authenticates the caller. Otherwise anybody who knows a client's id could make that
-    // client's calls fail.
+    // Record the refusal only if a broker authenticates the caller. Otherwise anybody who knows a client's id could
+    // make that client's calls fail.
     if member.language == Language::Java
         && authenticate_and_describe(&call, None, None).await.is_ok()
     {
@@ -309,7 +310,7 @@ fn ignore_missing_topic<T>(result: Result<T>) -> Result<Option<T>> {
 }
 
 /// Gets a group's settings from a broker of `topic`, or from any broker. The broker also authenticates the client.
-/// Callers rely on that, because registering an already known topic contacts no broker.
+/// Callers rely on that, because no broker is contacted when a client registers a topic that the proxy already knows.
 async fn authenticate_and_describe(
     call: &Call,
     topic: Option<&str>,

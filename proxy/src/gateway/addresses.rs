@@ -115,7 +115,7 @@ impl Addresses<'_> {
     }
 
     /// For the health check: why routes cannot be rewritten although this gateway has an advertised address. `None` if
-    /// they can, or if it has none.
+    /// they can be rewritten, or if there is no advertised address.
     pub(super) fn problem(&self) -> Option<String> {
         let served = match self.served_set() {
             Ok((_, served)) => served,
@@ -143,8 +143,8 @@ impl Addresses<'_> {
         }
     }
 
-    /// Lists the set's gateway as its only member and its master, so that a client's route does not change in a
-    /// failover. Returns the gateway's address.
+    /// Lists the gateway as the set's master and only member, so that a client's route does not change in a failover.
+    /// Returns the gateway's address.
     fn point_to_gateway(&self, set: &mut BrokerData) -> Result<&String, Refusal> {
         let address = self.advertised(&set.broker_name)?;
         set.broker_addrs = [(MASTER_ID, address.clone())].into();

@@ -1,5 +1,5 @@
-//! Opens the gateway's connections to servers. Each serves one client, and starts with the request `INTRODUCE_CLIENT`,
-//! which gives the server that client's address.
+//! Opens the gateway's connections to servers. Each connection serves one client, and starts with the request
+//! `INTRODUCE_CLIENT`, which gives the server that client's address.
 
 use std::io;
 use std::sync::Arc;
@@ -48,7 +48,7 @@ pub(super) struct ClientDialer {
 
 impl ClientDialer {
     /// Connects and introduces the client. Fails if the server refuses the introduction: that server would see only the
-    /// gateway's address, and would grant the client any rights that this address has.
+    /// gateway's address, and would grant the client the rights of the gateway's address.
     pub(super) async fn dial(&self, address: &str) -> Result<ServerConnection, Refusal> {
         let mut connection = ServerConnection {
             address: address.to_owned(),
@@ -116,7 +116,7 @@ impl ClientDialer {
     }
 
     /// Dials the server that currently fills the role `target`, such as the master. Retries until `failover_wait` has
-    /// passed, to ride out a master election.
+    /// passed, in case a master is being elected.
     pub(super) async fn dial_target(self, target: Target) -> Result<ServerConnection, Refusal> {
         let gateway = &self.gateway;
         let mut last_failure =
@@ -136,7 +136,8 @@ impl ClientDialer {
                         Err(refusal) if refusal.code == response::SERVICE_NOT_AVAILABLE => last_failure = refusal,
                         outcome => return outcome,
                     },
-                    // Start over if the topology changes, because connecting to a vanished machine hangs.
+                    // Start over if the topology changes, because an attempt to connect to a vanished machine would
+                    // hang.
                     _ = changes.changed() => {}
                 }
                 sleep(gateway.timings.retry_backoff).await;

@@ -1,9 +1,10 @@
 //! The gateway relays classic clients through the proxy's port. Each gateway serves one broker set, and each client
-//! gets its own connections to the servers. The servers receive its frames unchanged, and do all access control.
+//! gets its own connections to the servers. The servers receive the client's frames unchanged, and do all access
+//! control.
 //!
 //! Begin with `relay`, the loop for one client. Its *upstream* servers are the master, a filter server and the name
 //! servers. With `SELECT_SERVER` as its first request, a client can instead *select* one server by its internal
-//! address, to which all its requests then go.
+//! address. All the client's requests then go to that server.
 
 mod addresses;
 mod dial;

@@ -20,7 +20,7 @@ use crate::gateway::dial::{ClientDialer, ServerConnection, unreachable_error};
 use crate::gateway::request::{Refusal, Request};
 use crate::gateway::topology::no_name_server;
 
-/// The maximum size of one request. Also the number of queued bytes at which the gateway stops reading from the client.
+/// The maximum size of one request. The gateway also stops reading from the client once this many bytes are queued.
 const MAX_BYTES: usize = 64 << 10;
 
 pub(super) struct NameServerRelay {
@@ -176,7 +176,7 @@ impl NameServerCall {
     }
 
     /// Sends the request to one name server, reusing the `cached` connection if it leads there. The connection is put
-    /// back only after the answer, so a cancelled call leaves no stale answer for the next one.
+    /// back only after the answer has arrived. Otherwise the next call could get a cancelled call's answer.
     async fn call_one(
         &self,
         address: &str,

@@ -1,8 +1,8 @@
 //! The gateway's loop for one client, which relays frames between the client and its upstream servers.
 //!
 //! Closing a client's connection needs care, or its requests in flight hang until they time out. RocketMQ's Java client
-//! 4.9 fails them only on a TCP reset, and the Go client not even then. So the relay waits for a *quiet* moment, with
-//! all requests answered and no traffic, and then closes with a reset.
+//! 4.9 fails those requests early only on a TCP reset, and the Go client does not even then. So the relay waits for a
+//! *quiet* moment, with all requests answered and no traffic, and then closes with a reset.
 
 use std::future::poll_fn;
 use std::io;
@@ -26,7 +26,8 @@ use crate::gateway::request::{ClientFrame, Destination, Refusal, Request, classi
 use crate::gateway::shared::{ClientIdentity, Gateway};
 use crate::gateway::upstream::{EndReason, Upstream};
 
-/// Serves a connection until it ends. If `refusal_reason` is set, refuses the first request with it and closes.
+/// Serves a connection until it ends. If `refusal_reason` is set, the first request is refused for that reason, and the
+/// connection is closed.
 pub(crate) async fn serve(
     gateway: Arc<Gateway>,
     client: ClientIdentity,
@@ -59,7 +60,8 @@ enum Start {
     Refused,
 }
 
-/// How the relay treats its client. During a shutdown it escalates through these modes until the connection is quiet.
+/// How the relay treats its client. During a shutdown the relay moves through these modes, in order, until the
+/// connection is quiet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RelayMode {
     Open,
@@ -77,7 +79,7 @@ enum Event {
     ClientLeft,
 }
 
-/// Counts that grow while a connection is in use.
+/// Counters that grow while a connection is in use.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Activity {
     frames_read: u64,
@@ -93,7 +95,8 @@ struct Relay {
     name_servers: NameServerRelay,
     mode: RelayMode,
     frames_read: u64,
-    /// Whether the client has made an administrator's request. It is then not dismissed: it may be mending the cause.
+    /// Whether the client has made an administrator's request. Such a client is not dismissed, because it may be
+    /// repairing the fault.
     administers: bool,
 }
 
@@ -153,9 +156,9 @@ impl Relay {
         loop {
             tokio::select! {
                 event = poll_fn(|cx| self.poll(cx)) => {
-                    // A new server needs a heartbeat from the client, and a reset makes the client send one at once. So
-                    // end the connection if it becomes quiet soon. If it stays busy, keep relaying, because a reset
-                    // could fail a send.
+                    // The new server needs a heartbeat from the client, and a client sends one at once after a reset.
+                    // So end the client's connection if it becomes quiet soon. If it stays busy, keep relaying, because
+                    // a reset could fail a send.
                     let Event::ServerChanged = event else { break };
                     if timeout(timings.short_timeout, self.until_quiet()).await.is_ok() {
                         break;
@@ -173,8 +176,8 @@ impl Relay {
                 }
                 () = &mut dismissal, if !self.administers => {
                     // `select!` tests the guard only once, before it waits. Since then, the first branch may have
-                    // relayed an administrator's request without completing, even in this same poll. From now on
-                    // the guard also keeps the finished `dismissal` from being polled again.
+                    // relayed an administrator's request, even within this same poll. So test again. In later rounds of
+                    // the loop, the guard keeps the finished `dismissal` from being polled again.
                     if !self.administers {
                         break self.drain().await;
                     }
@@ -288,11 +291,11 @@ impl Relay {
                 }
             }
             let has_answers = !to_client.is_empty();
-            // Even withheld answers are written once their buffer is full.
+            // Even answers that are being withheld are written once their buffer is full.
             let may_write = self.mode != RelayMode::WithholdingAnswers || to_client.is_congested();
             let is_flushed = may_write && self.client.poll_flush(cx).is_ready();
-            // Loop again if a full queue may have room now: answers were flushed, or paused reading can resume. A
-            // source that was paused has registered no waker, so nothing else would poll it.
+            // Loop again if a full queue may have room now: answers were flushed, or paused reading can resume. While
+            // reading from a connection was paused, no waker was registered for it, so nothing else would poll it.
             let has_new_room = has_answers && is_flushed || requests.is_ready() && self.may_read();
             if !has_new_room {
                 return Poll::Pending;
@@ -389,8 +392,8 @@ impl Watchdog {
             self.stalled_since = None;
             return self.last_activity.elapsed() >= gateway.timings.idle;
         }
-        // Answers are waiting, and the client has read none since the last check. It gets less time if the buffer
-        // memory of all connections is used up.
+        // Answers are waiting, and the client has read none since the last check. The client gets less time if the
+        // buffer memory that all connections share is used up.
         let limit = if gateway.budget.is_full() {
             gateway.timings.short_timeout
         } else {

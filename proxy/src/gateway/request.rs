@@ -10,8 +10,8 @@ use minimq_protocol::refusal::{self, FORWARDED, RefusalKind};
 use minimq_protocol::sys_flag::pull as pull_flag;
 use minimq_protocol::{Command, FrameError, RequestId, frame};
 
-/// Fields with which a server acts on behalf of a client. Clients must not send them, because a broker might trust them
-/// from the gateway's address.
+/// Fields with which a server acts on behalf of a client. Clients must not send them, because a broker might trust
+/// these fields when they come from the gateway's address.
 const SERVER_ONLY_FIELDS: [&str; 3] = [SDK_PEER, CLIENT_ADDRESS_FIELD, FORWARDED];
 
 #[derive(Clone, Debug)]
@@ -90,7 +90,7 @@ impl Request {
     }
 
     /// Whether the gateway may answer this request with an error. A one-way request has no answer. An offset query must
-    /// not get one: RocketMQ's consumer reads any error as "no offset stored", and skips to the end of the queue.
+    /// not get an error: RocketMQ's consumer reads any error as "no offset stored", and skips to the end of the queue.
     pub(super) fn should_send_refusal(self) -> bool {
         !self.id.oneway && self.code != request::QUERY_CONSUMER_OFFSET
     }
@@ -109,7 +109,7 @@ pub(super) enum Destination {
 pub(super) enum ClientFrame {
     Request(Request, Destination),
     Forbidden(Request, Refusal),
-    /// The answer to a request of the broker.
+    /// The client's answer to a request from the broker.
     Response,
 }
 

@@ -27,7 +27,7 @@ pub(crate) struct ClientIdentity {
 
 #[derive(Default)]
 pub(crate) struct Stats {
-    /// Counts connections by its reference count: each connection holds a clone.
+    /// Each connection holds a clone, so the reference count counts connections.
     pub(super) connections: Arc<()>,
     pub(crate) requests: AtomicU64,
     pub(crate) refusals: AtomicU64,
@@ -99,7 +99,8 @@ impl Gateway {
         self.stopping.run_until_cancelled(following).await;
     }
 
-    /// Brokers without users may rely on a firewall that shows only the proxy's port.
+    /// Brokers without users may be relying on a firewall, but the gateway lets anybody reach them through the proxy's
+    /// port.
     async fn warn_if_open(&self, port: SocketAddr) {
         if port.ip().is_loopback() {
             return;
@@ -123,8 +124,7 @@ impl Gateway {
         }
     }
 
-    /// A health message if the gateway cannot build topic routes for remoting clients from the addresses that the proxy
-    /// advertises.
+    /// A health message if the gateway cannot build clients' routes from the advertised addresses.
     pub(crate) fn problem(&self) -> Option<String> {
         let topology = self.topology.cached().ok()?;
         self.addresses(&topology).problem()

@@ -50,7 +50,7 @@ impl TopologyWatch {
         latest.map_err(|cause| no_name_server(&cause))
     }
 
-    /// Fetches the topology, and falls back to the cached one on timeout. Without a cached one it waits longer.
+    /// Fetches the topology, and falls back to the cached one on timeout. If none is cached, the timeout is longer.
     /// Concurrent callers share a fetch.
     pub(super) async fn fresh(&self) -> Result<Arc<Topology>, Refusal> {
         let max_wait = if self.cached().is_ok() {
@@ -92,8 +92,8 @@ impl TopologyWatch {
         for _ in 0..self.name_servers.len() {
             let index = self.preferred.load(Ordering::Relaxed);
             let answer = self.fetch_from(&self.name_servers[index]).await;
-            // A name server is in doubt if it is partitioned from the others, which may know newer masters. Its answer,
-            // or an error, is published only while there is no topology at all.
+            // A name server marks its answer as in doubt if it is cut off from the others, which may know newer
+            // masters. Such an answer, or an error, is published only while no topology is known at all.
             let is_reliable = answer.as_ref().is_ok_and(|topology| !topology.is_in_doubt);
             self.latest.send_if_modified(|latest| {
                 let has_changed = (is_reliable || latest.is_err()) && *latest != answer;

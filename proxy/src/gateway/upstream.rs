@@ -1,10 +1,10 @@
-//! The connection to one broker or filter server on behalf of one client. It connects on demand, queues requests
-//! meanwhile, and tracks the requests in flight, so that they can be answered with an error if the connection ends.
+//! The connection to one broker or filter server on behalf of one client. It connects on demand, and queues requests
+//! meanwhile. It tracks the requests in flight, so that they can be answered with an error if the connection ends.
 //!
 //! It has no task of its own: the client's relay adds requests with `push`, and does the I/O by calling `poll`. The
 //! `Target` may be a role, such as "the master", so successive connections can lead to different servers. A working
-//! connection is *retired* (drained and closed) when the target moves, or to end its long polls when the gateway shuts
-//! down.
+//! connection is *retired* (drained and closed) when the target moves. It is also retired when the gateway shuts down,
+//! to end its long polls.
 
 use std::collections::HashMap;
 use std::pin::Pin;
@@ -22,7 +22,8 @@ use crate::gateway::addresses::{Addresses, Target};
 use crate::gateway::dial::{ClientDialer, ServerConnection};
 use crate::gateway::request::{Refusal, Request};
 
-/// With this many unanswered requests, the upstream counts as congested. It equals a broker's limit for one connection.
+/// With this many unanswered requests, the upstream counts as congested. The number equals a broker's limit for one
+/// connection.
 const MAX_IN_FLIGHT: usize = 65_536;
 
 enum State {
@@ -120,8 +121,8 @@ impl Upstream {
         self.in_flight.is_empty() && self.has_written_all()
     }
 
-    /// Retires the connection if the target (such as "the master") now has another address. Keeps it while the target
-    /// has no known address, since it may still work.
+    /// Retires the connection if the target (such as "the master") now has another address. While the target has no
+    /// known address, the connection is kept, since it may still work.
     pub(super) fn follow_topology(&mut self, addresses: &Addresses<'_>) {
         if let State::Connected(connection) = &self.state
             && addresses
@@ -153,7 +154,7 @@ impl Upstream {
 
     /// Connects if requests are queued, writes to the server, and appends the server's frames to `to_client`. Returns
     /// `Ready` only when a connection has ended. The caller must then call `refuse_in_flight`, after which this
-    /// upstream can connect again, or reset the client's connection, as it does when a selected server is lost.
+    /// upstream can connect again. Alternatively it resets the client's connection, as when a selected server is lost.
     pub(super) fn poll(
         &mut self,
         cx: &mut Context<'_>,

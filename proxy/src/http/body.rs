@@ -32,7 +32,8 @@ pub(super) async fn read(
         );
         Error::new(ErrorName::TooLarge, message)
     };
-    // Refused before the first read, at which hyper would answer `Expect: 100-continue`.
+    // Refuse before the first read. At that read, hyper would tell a client that has sent `Expect: 100-continue` to
+    // send the body.
     if announced_len(&body) > max_len {
         return Err(too_large());
     }
@@ -62,7 +63,7 @@ pub(super) async fn read(
     })
 }
 
-/// Parses a JSON body. The error shows `example`.
+/// Parses a JSON body. The error message shows `example` as a valid body.
 pub(super) fn parse_json<T: DeserializeOwned>(
     body: &[u8],
     example: &str,

@@ -1,8 +1,8 @@
 //! Who makes an HTTP request, and the session in which it runs.
 //!
 //! Many HTTP clients connect anew for each request. So all requests of one account, address and group share a session,
-//! and with it the connections to the brokers. A session proves nothing: each request to a broker carries the signature
-//! of the HTTP request that has caused it.
+//! and with it the connections to the brokers. Sharing a session grants no rights, because each request to a broker is
+//! signed with the credentials of the HTTP request that has caused it.
 
 use std::net::SocketAddr;
 
@@ -74,12 +74,13 @@ fn parse_basic(authorization: &[u8]) -> Option<(String, String)> {
     let (scheme, encoded) = str::from_utf8(authorization).ok()?.split_once(' ')?;
     let decoded = String::from_utf8(STANDARD.decode(encoded.trim()).ok()?).ok()?;
     let (user, password) = decoded.split_once(':')?;
-    // Brokers write the name to their audit log.
+    // Refuse control characters, because brokers write the name to their audit log.
     (scheme.eq_ignore_ascii_case("basic") && !user.contains(char::is_control))
         .then(|| (user.to_owned(), password.to_owned()))
 }
 
-/// Keeps the session after a request that a broker has allowed, and does for it what an SDK does in the background.
+/// After a broker has allowed a request, keeps the session alive and periodically renews its registration, as an SDK
+/// would.
 pub(super) fn keep_session(call: &Call) {
     let context = &call.context;
     context.sessions.linger(call.session.clone());
@@ -89,7 +90,7 @@ pub(super) fn keep_session(call: &Call) {
         return;
     }
     *renewed = Instant::now();
-    // The next send to each topic registers again, and so learns of changed settings.
+    // Forget the published topics. The next send to each topic then registers again, and so learns of changed settings.
     activity.published.clear();
     if activity.group.is_some() {
         let call = call.with_timeout(context.timings.short_timeout);

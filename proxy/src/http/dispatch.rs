@@ -18,7 +18,7 @@ const OPENAPI_PATH: &str = "/v1/openapi.json";
 const OPENAPI: &str = include_str!("openapi.json");
 
 pub(crate) struct Answer {
-    /// The label in metrics.
+    /// The name of the operation in metrics.
     pub(crate) operation: &'static str,
     pub(crate) response: Response<Vec<u8>>,
 }
@@ -45,8 +45,9 @@ pub(crate) async fn handle_request(
     if !connection.context.config.grpc.http_enable {
         return forbidden("HTTP is turned off at this port: set httpEnable=true, or use an SDK");
     }
-    // A cluster on a laptop has no users, and any web page can post to it. Browsers send `Origin` with every POST, also
-    // to the page's own host, which is the case of DNS rebinding. Their GETs have none, so no GET may touch data.
+    // Keep browsers out, because a cluster on a laptop has no users, and any web page could post to it. Browsers send
+    // `Origin` with every POST. They do so even to the page's own host, so DNS rebinding is caught too. A browser's GET
+    // has no `Origin`, so no GET may touch data.
     if request.headers().contains_key(ORIGIN) {
         return forbidden(
             "web pages may not use this port, so a request must not have the header Origin: call it from your server",
@@ -99,7 +100,7 @@ async fn run(
         headers: &head.headers,
         host: peer.address.ip(),
     };
-    // The operations' futures are boxed, or a waiting receive would take the memory of the largest.
+    // The operations' futures are boxed, or a waiting receive would take as much memory as the largest of them.
     let settle = async |settlement, query: Query, body| {
         query.finish()?;
         Box::pin(settle(&call, route, settlement, body)).await

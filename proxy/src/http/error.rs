@@ -70,7 +70,7 @@ impl Error {
         Self::new(ErrorName::InvalidRequest, message)
     }
 
-    /// For a refusal of `calls::send::store`. Other requests can be repeated safely, whatever their outcome was.
+    /// Tells the client if a failed send may have stored its messages. Other requests can always be repeated safely.
     pub(super) fn of_store(refusal: Refusal) -> Self {
         if refusal.retry != Retry::OutcomeUnknown {
             return refusal.into();

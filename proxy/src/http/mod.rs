@@ -1,8 +1,8 @@
 //! Sending and receiving over plain HTTP, below the path `/v1/`. `openapi.json` describes the routes, and
 //! `docs/develop/http.md` their use.
 //!
-//! A request becomes the message of the equivalent gRPC call, and is passed to the same handlers in `calls`. So
-//! routing, failover, limits and draining are those of the SDKs. `dispatch` shows the way of a request.
+//! A request is converted to the request message of the equivalent gRPC call, and passed to the same handlers in
+//! `calls`. So routing, failover, limits and draining work as for the SDKs. Start reading at `dispatch`.
 
 mod body;
 pub(crate) mod caller;

@@ -1,4 +1,4 @@
-//! The parameters in a request's URL. An operation takes those that it knows, and the rest is refused.
+//! The parameters in a request's URL. An operation takes the parameters that it knows, and any others are refused.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -8,11 +8,12 @@ use percent_encoding::percent_decode_str;
 
 use crate::http::error::{Error, Result};
 
-/// A message has at most 128 properties, so this leaves room for as many keys.
+/// A message has at most 128 properties. This limit leaves room for all of them, and for as many keys.
 const MAX_PARAMETERS: usize = 256;
 
-/// Decodes the escapes in a part of a URL. Unlike a browser, it refuses a stray `%`: the names of dead-letter topics
-/// have that character, and would otherwise be misread only now and then.
+/// Decodes the escapes in a part of a URL. Unlike a browser, it refuses a `%` that starts no escape. The names of
+/// dead-letter topics contain `%`. If they were accepted unescaped, most would work, but some would be misread as
+/// escapes.
 pub(super) fn unescape(text: &str) -> Result<String> {
     let is_escape = |rest: &str| {
         let digits = rest.as_bytes().get(..2);
@@ -28,7 +29,7 @@ pub(super) fn unescape(text: &str) -> Result<String> {
 
 pub(super) struct Query {
     parameters: Vec<(String, String)>,
-    /// The names that the operation has asked for, for the error about any other.
+    /// The names that the operation has asked for. The error about an unknown parameter lists them.
     known: Vec<&'static str>,
 }
 
@@ -50,8 +51,8 @@ impl Query {
         })
     }
 
-    /// The values of a parameter that may be repeated. An empty one is refused: it is usually a script's unset
-    /// variable.
+    /// The values of a parameter that may be repeated. An empty value is refused, because it usually comes from an
+    /// unset variable in a script.
     pub(super) fn all(&mut self, name: &'static str) -> Result<Vec<String>> {
         self.known.push(name);
         let found = self.parameters.extract_if(.., |(given, _)| given == name);

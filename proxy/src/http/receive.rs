@@ -26,7 +26,7 @@ struct Received<'a> {
     messages: Vec<Delivery<'a>>,
 }
 
-/// The names are those of `mqadmin topic consume --each json`, where that has them.
+/// The fields have the same names as in the output of `mqadmin topic consume --each json`, as far as they occur there.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Delivery<'a> {

@@ -1,4 +1,5 @@
-//! The routes `messages`, which sends the request's body as it is, and `batch`.
+//! The two routes that send. `messages` sends the request's body as one message, and `batch` takes several messages in
+//! JSON.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -32,11 +33,12 @@ const IDEMPOTENCY_KEY: &str = "idempotency-key";
 const TRACE_PARENT: &str = "traceparent";
 /// The prefix of CloudEvents' headers.
 const CLOUD_EVENTS: &str = "ce-";
-/// A smaller value of `at` lies in 1970, so it is meant as seconds.
+/// A smaller value of the parameter `at` would lie in 1970. The sender has probably given seconds, so it is refused.
 const LEAST_MILLISECONDS: i64 = 10_000_000_000;
 const BATCH_EXAMPLE: &str = r#"{"messages":[{"body":"hello"}]}"#;
 
-/// The address in the ids says nothing, so the random salt alone keeps the ids of different proxies apart.
+/// A message id includes an IP address, but every proxy passes the loopback address. The random salt is therefore what
+/// keeps the ids of different proxies apart.
 static IDS: LazyLock<UniqueKeyGenerator> = LazyLock::new(|| {
     let ip = Ipv4Addr::LOCALHOST.into();
     UniqueKeyGenerator::new(
@@ -47,7 +49,7 @@ static IDS: LazyLock<UniqueKeyGenerator> = LazyLock::new(|| {
     )
 });
 
-/// One of the two routes' requests, apart from its parameters and body.
+/// The context of a request to `messages` or `batch`. Its methods take the URL's parameters and the body.
 pub(super) struct Sending<'a> {
     pub(super) call: &'a Call,
     pub(super) topic: &'a str,
@@ -142,7 +144,7 @@ impl Sending<'_> {
         }
         let mut shared = self.properties_in_headers()?;
         shared.retain(|(name, _)| name == TRACE_PARENT);
-        // Base64 and JSON's escapes make bodies longer.
+        // Allow extra room, because Base64 and JSON's escapes make bodies longer.
         let (json, mut charge) = self
             .read_body(body, |limit| 2 * limit + SEND_OVERHEAD)
             .await?;
@@ -158,7 +160,7 @@ impl Sending<'_> {
         }))
     }
 
-    /// `max_len` derives the limit of the request from that of a message's body.
+    /// `max_len` gets the size limit of a message's body, and returns the size limit of the request.
     async fn read_body(
         &self,
         body: Incoming,
@@ -194,7 +196,7 @@ impl Sending<'_> {
         Ok(properties)
     }
 
-    /// `shared` are the properties that each message gets, unless it has its own.
+    /// Each message gets the `shared` properties, except those that it sets itself.
     fn batch_message(
         &self,
         mut given: BatchMessage,
@@ -257,12 +259,13 @@ impl Sending<'_> {
     }
 
     async fn store(&self, validated: ValidatedSend) -> Result<Sent> {
-        // The time that the body took to arrive does not count.
+        // Restart the timeout, so that the time that the body took to arrive does not count.
         let call = self
             .call
             .with_timeout(self.call.context.timings.http_timeout);
         let topic = self.topic;
-        // The cached settings may be outdated, so a refusal rests on fresh ones.
+        // A dedup id needs a topic that deduplicates. The topic's cached settings may be outdated, so fetch them again
+        // before refusing the send.
         if validated.has_dedup_id()
             && !call.ensure_publishing(topic, topic).await?.has_dedup_window
             && !Box::pin(call.refresh_description(topic))

@@ -113,8 +113,8 @@ impl Monitored for EmbeddedProxy {
         Trouble::readiness(self.trouble())
     }
 
-    /// While the proxy drains for a shutdown, its problem makes the broker unready. Otherwise the problem is marked as
-    /// `waiting`, so that it is reported but the broker stays ready: it still serves the clients that do not use the
+    /// While the proxy drains for a shutdown, the broker counts as unready too. Any other problem is marked as
+    /// `waiting`: it is reported, but the broker stays ready, since it still serves the clients that do not use the
     /// proxy.
     fn trouble(&self) -> Option<Trouble> {
         if self.0.draining.is_cancelled() {

@@ -165,7 +165,7 @@ impl Running {
         self.address
     }
 
-    /// The proxy's metrics and health, for a broker that embeds the proxy and serves them with its own.
+    /// The proxy's metrics and health, which a broker that embeds the proxy serves together with its own.
     #[doc(hidden)]
     pub fn monitored(&self) -> Arc<dyn Monitored> {
         Arc::new(metrics::EmbeddedProxy(self.proxy.clone()))

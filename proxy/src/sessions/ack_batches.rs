@@ -2,8 +2,8 @@
 //! each message.
 //!
 //! The first acknowledgement opens a batch, yields so that the other ready calls of its connection can join, and then
-//! sends the batch. No timer is involved. If a receipt handle has expired, the broker's answer does not say which one.
-//! So after anything but full success, each acknowledgement is repeated alone, which is harmless because
+//! sends the batch. No timer is involved. If one of the receipt handles has expired, the broker's answer does not say
+//! which. So after anything but full success, each acknowledgement is repeated alone, which is harmless because
 //! acknowledgements are idempotent.
 
 use std::collections::BTreeMap;
@@ -19,10 +19,10 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// The maximum number of a client's batches that can be joined at one time. This keeps the search for a batch short.
+/// The maximum number of a client's batches that are open at one time. This keeps the search for a batch short.
 const MAX_OPEN_BATCHES: usize = 16;
 /// A batch request consists of *items*, each with a bitmap of acknowledged offsets in one queue. To keep the bitmaps
-/// small, an item spans at most this many offsets.
+/// small, an item covers at most this many offsets.
 const ITEM_SPAN: i64 = 1024;
 
 /// The batches of one client on one connection. Each belongs to the call that has opened it, and ends if that call is
@@ -43,7 +43,7 @@ struct Batch {
     group: String,
     topic: String,
     broker: String,
-    /// The broker sees only the signature of the first call, so the others must have the same.
+    /// The broker sees only the signature of the first call, so only calls with the same signature may join.
     date_and_signature: Option<(String, String)>,
     entries: Mutex<Vec<Entry>>,
 }
@@ -67,8 +67,8 @@ struct ItemKey {
 
 impl AckBatches {
     /// Returns whether the broker has confirmed `ack` as part of a batch. If not, the caller must send it alone.
-    /// `call_broker` gets the request and the earliest deadline of the batch, and returns the broker's answer on
-    /// success.
+    /// `call_broker` gets the request and the earliest deadline of the batch's calls, and returns the broker's answer
+    /// on success.
     pub(crate) async fn acknowledge<F: Future<Output = Option<Command>>>(
         &self,
         ack: Ack<'_>,
@@ -130,8 +130,8 @@ impl Batch {
             && self.date_and_signature == *ack.date_and_signature
     }
 
-    /// Sends the batch, and confirms its entries on full success. Otherwise drops them, which makes each caller send
-    /// its own.
+    /// Sends the batch, and confirms its entries on full success. Otherwise drops the entries, which makes each caller
+    /// send its acknowledgement alone.
     async fn send<F: Future<Output = Option<Command>>>(
         self: Arc<Self>,
         call_broker: impl FnOnce(Command, Instant) -> F,

@@ -15,9 +15,9 @@ use crate::wire::{RecoverTransaction, Resource, TelemetryCommand};
 /// An upper bound on the bytes that the topic and the transaction id add to the message.
 const CHECK_OVERHEAD: usize = 1024;
 
-/// The broker picks any producer of the topic, which may have no open stream or no transaction checker. If the
-/// addressee lacks a stream or has never sent a transaction, the check goes to a producer at this proxy that has a
-/// stream, preferably one that has sent transactions.
+/// The broker addresses the check to any producer of the topic. That producer may have no open stream, or no code that
+/// answers checks. So if the addressee lacks a stream or has never sent a transaction, the check goes to a producer at
+/// this proxy that has a stream, preferably one that has sent transactions.
 pub(crate) fn forward_check(
     request: &Command,
     addressee: &Member,
@@ -67,7 +67,7 @@ pub(crate) fn forward_check(
     let addressee_candidate = candidate_of(addressee);
     let best = match &addressee_candidate {
         Some((true, _)) => addressee_candidate,
-        // `max_by_key` returns the last of equals, so the addressee wins a tie.
+        // `max_by_key` returns the last of several equal items, so the addressee wins a tie.
         _ => all_members()
             .iter()
             .filter_map(|member| candidate_of(member))

@@ -20,8 +20,8 @@ const MAX_TOPICS: usize = 1024;
 
 struct RefusedStart {
     identity: Identity,
-    /// The topics in the refused settings. Only their routes are refused, so that a running client that has lost access
-    /// to a topic can still look up others.
+    /// The topics in the refused settings. Only the routes of these topics are refused. A running client that has lost
+    /// access to one topic can thus still look up others.
     topic_hashes: Vec<i32>,
     refusal: Refusal,
     refused_at: Instant,

@@ -1,6 +1,6 @@
 //! Sessions, and the handler of the requests that brokers send to them. A session has its own connection to each broker
-//! that it uses, so brokers list it like any other client. It *lingers* for a while after the client's connections end,
-//! because a load balancer may open a new connection for each call.
+//! that it uses, so brokers list it like any other client. A session *lingers* for a while after the client's
+//! connections end, because a load balancer may open a new connection for each call.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -67,7 +67,7 @@ impl Sessions {
         }
     }
 
-    /// Keeps the session of a closed connection or of an HTTP request, unless the client has terminated or the proxy is
+    /// Keeps a session after its connection or HTTP request has ended, unless the client has terminated or the proxy is
     /// stopping.
     pub(crate) fn linger(&self, session: Arc<Session>) {
         let identity = session.member.identity.clone();

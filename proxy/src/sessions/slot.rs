@@ -1,4 +1,4 @@
-//! The slots of one connection. A slot lasts only as long as its calls until the client is admitted, so that
+//! The slots of one connection. Until a client is admitted, its slot lasts only as long as its calls, so that
 //! unauthorized clients hold no resources.
 
 use std::collections::HashMap;
@@ -86,7 +86,7 @@ impl ClientSlot {
             if let Some(refusal) = receiver.borrow_and_update().clone() {
                 return refusal;
             }
-            // It cannot fail, because `self` has the sender.
+            // `self` owns the sender, so this cannot fail.
             let _ = receiver.changed().await;
         }
     }

@@ -18,8 +18,8 @@ pub(crate) struct TelemetrySender {
 }
 
 impl TelemetrySender {
-    /// Sends a command. If clients have left too many response bytes unread, on this connection or in the whole proxy,
-    /// first waits for room, checking every `poll_interval`. The caller does not read from the client's stream during
+    /// Before sending, waits for room if clients have left too many response bytes unread, on this connection or in the
+    /// whole proxy. It checks for room every `poll_interval`. The caller does not read from the client's stream during
     /// that wait.
     ///
     /// A stream's first command does not wait if it is small.

@@ -25,8 +25,9 @@ pub(crate) fn start_accepting(proxy: Arc<ProxyState>, listener: Listener, tasks:
         let mut threads = ConnectionThreads::new();
         let accepting = accept(&proxy, listener, &tasks, &mut threads);
         context.stopping.run_until_cancelled(accepting).await;
-        // A long poll at a broker may outlive the client call that started it. If it then gets messages, it has to hand
-        // them back to the broker. So keep the connection threads running until all such polls have ended.
+        // A long poll at a broker may outlive the client call that started it. If the poll then gets messages, the
+        // proxy has to hand them back to the broker. So keep the connection threads running until all such polls have
+        // ended.
         let poll_drain_time = context.timings.poll + context.timings.poll_grace;
         drop((proxy, accept_loop_token));
         tasks.wait().await;
@@ -74,7 +75,7 @@ async fn serve(
     peer: SocketAddr,
     permit: Option<OwnedSemaphorePermit>,
 ) {
-    // The socket was accepted on another thread, with another runtime.
+    // The socket was accepted on another thread, so move it to this thread's runtime.
     let mut stream = match stream.into_std().and_then(TcpStream::from_std) {
         Ok(stream) => stream,
         Err(error) => return tracing::warn!(%error, "the proxy cannot accept connections"),

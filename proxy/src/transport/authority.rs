@@ -1,12 +1,12 @@
-//! Overwrites the HTTP/2 header `:authority` in incoming gRPC requests. RocketMQ's Go and Python
-//! SDKs put their whole list of endpoints there, which the crate `h2` rejects by resetting the stream. The proxy does
-//! not use the value.
+//! Overwrites the HTTP/2 header `:authority` in incoming gRPC requests. RocketMQ's Go and Python SDKs put their whole
+//! list of endpoints there, and the crate `h2` rejects such a value by resetting the stream. The proxy does not use the
+//! value.
 //!
 //! Each byte of the value becomes the letter `x`, so frames keep their lengths and nothing is buffered.
 //!
 //! If the value was Huffman-coded, its Huffman flag is cleared, so the server sees a shorter value than the client
 //! sent. That is harmless for HPACK's dynamic table. The smaller entry only makes the server evict old entries later
-//! than the client does, and since indexes count from the newest entry, both sides still agree on them.
+//! than the client does. Indexes count from the newest entry, so both sides still agree on them.
 
 // RFC 9113, sections 3.4, 4.1, 6.2 and 6.10.
 const PREFACE_LEN: usize = 24;
@@ -122,7 +122,7 @@ enum HpackState {
 
 #[derive(Clone, Copy)]
 enum IntegerKind {
-    /// An integer that no name or value follows: the index of a whole field, or a table size update.
+    /// An integer that is not followed by a name or value: the index of a whole field, or a table size update.
     Standalone,
     NameIndex,
     NameLength {
@@ -134,7 +134,7 @@ enum IntegerKind {
 }
 
 impl IntegerKind {
-    /// Reads the first byte, of which the bits of `mask` belong to the integer.
+    /// Reads an integer's first byte. `mask` selects the bits that belong to the integer.
     fn read_first_byte(self, byte: u8, mask: u8) -> HpackState {
         let value = usize::from(byte & mask);
         if byte & mask == mask {

@@ -1,8 +1,8 @@
 //! Answers `GET /servingz`, by which a TCP balancer learns whether to keep clients at this port.
 //!
-//! `/readyz` would not do: it also fails while a node stops in good order or has a full disk, and the balancer would
-//! cut off clients that are being served. The check is answered without TLS and beyond the connection limit, so that it
-//! works with any settings. It reveals one bit.
+//! `/readyz` would not do: it also fails while a node shuts down cleanly or has a full disk, and the balancer would cut
+//! off clients that are being served. The check is answered without TLS and beyond the connection limit, so that it
+//! works with any settings. It reveals only whether the proxy is dismissing its clients.
 
 use std::io;
 
@@ -16,7 +16,7 @@ pub(super) const REQUEST_START: &[u8] = b"GET /servingz ";
 const MAX_REQUEST_BYTES: usize = 1024;
 
 pub(super) async fn answer(mut socket: TcpStream, dismissal: &Dismissal) -> io::Result<()> {
-    // Closing a socket with unread bytes would reset it.
+    // Read the request first, because closing a socket with unread bytes would reset the connection.
     let _ = socket.read(&mut vec![0; MAX_REQUEST_BYTES]).await?;
     let status = if dismissal.is_on() {
         "503 Service Unavailable"

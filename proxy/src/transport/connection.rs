@@ -23,7 +23,7 @@ pub(super) struct Connection {
     permit: Option<OwnedSemaphorePermit>,
     total_calls: AtomicU64,
     open_calls: AtomicUsize,
-    /// Whether a broker has allowed one of its HTTP requests, which have no slot in `shared.clients`.
+    /// Whether a broker has allowed an HTTP request here. HTTP clients have no slot to record that.
     is_http_admitted: AtomicBool,
 }
 
@@ -61,7 +61,7 @@ impl Connection {
     }
 
     /// Runs hyper's `serving` future until the connection ends, is idle, stalls or is evicted, or the proxy stops or
-    /// dismisses it. Returns the error with which hyper has ended it, if any.
+    /// dismisses it. If hyper has ended the connection with an error, returns that error.
     pub(super) async fn supervise<F: Future<Output = hyper::Result<()>>>(
         &self,
         serving: F,
@@ -101,8 +101,8 @@ impl Connection {
         self.is_http_admitted.store(true, Ordering::Relaxed);
     }
 
-    /// Returns when the connection has had no calls for `timings.idle`. If it is over the connection limit, returns
-    /// after the short `timings.drain` instead.
+    /// Returns when the connection has had no calls for `timings.idle`. If the connection is beyond the connection
+    /// limit, returns after the short `timings.drain` instead.
     async fn until_idle(&self) {
         if self.permit.is_none() {
             return sleep(self.proxy.context.timings.drain).await;
@@ -123,8 +123,8 @@ impl Connection {
     /// refused.
     async fn until_evictable(&self) {
         loop {
-            // Wait until access control refuses a client. Then poll: the connection is safe once any of its clients is
-            // authorized, and until then is evicted if the proxy reaches its limit.
+            // Wait until access control refuses a client. Then check periodically. The connection may stay once any of
+            // its clients is admitted. Until then, it is evicted if the proxy reaches its limit.
             self.shared.clients.refused.notified().await;
             loop {
                 sleep(self.proxy.context.timings.rights_pause).await;
@@ -140,7 +140,7 @@ impl Connection {
         }
     }
 
-    /// The error names the limit that forbids the call.
+    /// If a limit forbids the call, the error names that limit.
     pub(super) fn open_call(self: &Arc<Self>) -> Result<OpenCall, String> {
         self.total_calls.fetch_add(1, Ordering::Relaxed);
         let already_open = self.open_calls.fetch_add(1, Ordering::Relaxed);

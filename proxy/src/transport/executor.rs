@@ -1,7 +1,7 @@
 //! A hyper executor that runs all gRPC calls of a connection on that connection's task.
 //!
-//! All streams of an HTTP/2 connection share one lock. With a task for each call, threads contend for that lock, and
-//! the connection writes as soon as one response is ready. On one task, all responses that are ready leave in one
+//! All streams of an HTTP/2 connection share one lock. With a task for each call, threads would contend for that lock,
+//! and the connection would write each response separately. On one task, all responses that are ready leave in one
 //! write.
 
 use std::future::poll_fn;

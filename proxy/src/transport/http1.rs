@@ -44,7 +44,7 @@ pub(super) async fn serve(connection: &Arc<Connection>, mut stream: Peeked) {
         correction,
         ..
     } = parts.io.into_inner();
-    // An idle connection times out too, but has no request to answer.
+    // An idle connection times out too, but then there is no request to answer.
     let needs_answer = |failure: &hyper::Error| {
         matches!(correction, Correction::RefusalWithheld)
             || (failure.is_timeout() && !parts.read_buf.is_empty())
@@ -56,15 +56,15 @@ pub(super) async fn serve(connection: &Arc<Connection>, mut stream: Peeked) {
         if let Some(refusal) = refusal {
             write_last(&mut stream, count(connection, refusal)).await?;
         }
-        // Many clients read the answer only after they have written the whole request. Closing a socket with unread
-        // bytes would reset it, and hide from them why an oversized request was refused.
+        // Many clients read the answer only after they have written the whole request. So read the rest. Closing a
+        // socket with unread bytes would reset it, and the client would not learn why an oversized request was refused.
         tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
     };
     let closing = timeout(context.timings.drain, closing);
     context.stopping.run_until_cancelled(closing).await;
 }
 
-/// Why the line and the headers of a request could not be read.
+/// Explains why the request line and the headers could not be read.
 fn explain(failure: &hyper::Error, read_timeout: Duration) -> Error {
     if failure.is_timeout() {
         let message = format!(
@@ -85,7 +85,7 @@ fn explain(failure: &hyper::Error, read_timeout: Duration) -> Error {
     }
 }
 
-/// Writes the last response of a connection that hyper has given up.
+/// Writes the last response on a connection that hyper no longer serves.
 async fn write_last(stream: &mut Stream, response: Response<Vec<u8>>) -> io::Result<()> {
     let head = format!(
         "HTTP/1.1 {}\r\ncontent-type: application/json\r\ncontent-length: {}\r\nconnection: close\r\n\r\n",

@@ -1,4 +1,4 @@
-//! Serves one HTTP/2 connection of the proxy, and tells its gRPC calls from other requests.
+//! Serves one HTTP/2 connection of the proxy, and separates its gRPC calls from other requests.
 
 use std::sync::Arc;
 
@@ -43,7 +43,8 @@ pub(super) async fn serve(connection: &Arc<Connection>, mut stream: Peeked) {
             .keep_alive_timeout(context.timings.ping)
             .auto_date_header(false)
             .max_concurrent_streams((context.config.grpc.max_streams + SURPLUS_STREAMS) as u32)
-            // A consumer that closes resets all its streams at once, which hyper must not treat as a reset flood.
+            // A consumer that shuts down resets all its streams at once. hyper must not take that for an attack with a
+            // flood of resets.
             .max_pending_accept_reset_streams(context.config.grpc.max_streams)
             .serve_connection(TokioIo::new(stream), service);
         connection.supervise(serving, http2::Connection::graceful_shutdown)
@@ -60,6 +61,7 @@ fn is_grpc(request: &Request<Incoming>) -> bool {
     };
     path.starts_with(SERVICE)
         || path.starts_with(HEALTH_SERVICE)
-        // The content type of an HTTP send is that of its message, which may be anything.
+        // Below `/v1/`, the content type proves nothing: an HTTP send has the content type of its message, which may be
+        // anything.
         || (!path.starts_with("/v1/") && claims_grpc())
 }

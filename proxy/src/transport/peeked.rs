@@ -1,5 +1,5 @@
-//! A connection whose first bytes were read in order to detect its protocol, and are read again. It also
-//! corrects what hyper has no setting for.
+//! A connection whose first bytes were read to detect its protocol. This wrapper delivers those bytes again. It also
+//! corrects two behaviours of hyper that no setting changes.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -18,16 +18,18 @@ pub(crate) struct Peeked {
 
 pub(super) enum Correction {
     None,
-    /// For HTTP/2. It changes the bytes as they are read.
+    /// For HTTP/2: rewrites `:authority` as the bytes are read.
     Authority(AuthorityRewriter),
-    /// For HTTP/1.1. hyper itself answers a request that it cannot parse, without saying why. That answer is not sent.
+    /// For HTTP/1.1: withholds hyper's own answer to a request that it cannot parse, because that answer gives no
+    /// reason.
     WithholdEmptyRefusal,
-    /// The connection stays open for the answer that replaces hyper's.
+    /// hyper's answer has been withheld. The connection stays open, so that the proxy can send its own.
     RefusalWithheld,
 }
 
 impl Peeked {
-    /// Whether `bytes` are hyper's own refusal. Our answers all have a body, and JSON has no bare line breaks.
+    /// Whether `bytes` are hyper's own, empty refusal. The proxy's answers never match: all have a body, and JSON
+    /// cannot contain the line breaks tested here.
     fn withholds(&mut self, bytes: &[u8]) -> bool {
         let withholds = matches!(self.correction, Correction::WithholdEmptyRefusal)
             && bytes.starts_with(b"HTTP/1.1 4")

@@ -35,7 +35,7 @@ impl Protocol {
             // HTTP/2 begins with `PRI`, and HTTP/1.1 with a method, such as `POST`.
             b"PR" => Self::Http2,
             [b'A'..=b'Z' | b'a'..=b'z', ..] => Self::Http1,
-            // The HTTP/2 server reports what is none of the three.
+            // Anything else goes to the HTTP/2 server too, which reports it as an error.
             _ => Self::Http2,
         }
     }
@@ -70,8 +70,8 @@ pub(super) async fn serve(
     }
 }
 
-/// Does the handshake, and reads the bytes that tell the protocol. `None` for a load balancer's check, and if the peer
-/// closes before sending them.
+/// Does the TLS handshake, and reads the bytes that identify the protocol. Returns `None` for a load balancer's check,
+/// or if the peer closes before it sends those bytes.
 async fn open(proxy: &ProxyState, socket: TcpStream) -> io::Result<Option<Peeked>> {
     socket.set_nodelay(true)?;
     let mut start = [0; balancer_check::REQUEST_START.len()];
@@ -79,7 +79,7 @@ async fn open(proxy: &ProxyState, socket: TcpStream) -> io::Result<Option<Peeked
         return Ok(None);
     }
     if start == balancer_check::REQUEST_START {
-        // A balancer may give up at any moment, which is no news for the log.
+        // A balancer may disconnect at any moment, so errors are not logged.
         let _ = balancer_check::answer(socket, &proxy.gateway.dismissal).await;
         return Ok(None);
     }

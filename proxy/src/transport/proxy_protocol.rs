@@ -17,10 +17,10 @@ const V2_COMMAND_PROXY: u8 = 0x21;
 const V2_FAMILY_TCP4: u8 = 0x11;
 const V2_FAMILY_TCP6: u8 = 0x21;
 
-/// The client's address, or `None` if the connection ends or stays silent, as a probe of the port does.
+/// Returns the client's address. `None` if the connection ends or stays silent, as when somebody only probes the port.
 ///
-/// A peer in `balancers` must send the header, and any other peer must not. If it were optional, a client could forge
-/// its address by sending a header through a balancer that adds none.
+/// A peer in `balancers` must send the header, and any other peer must not. If the header were optional, a client could
+/// forge its address by sending a header through a balancer that adds none.
 pub(crate) async fn read_client_address(
     stream: &mut TcpStream,
     peer: SocketAddr,

@@ -3,7 +3,7 @@
 //!
 //! Each gRPC call wakes its connection's task several times. A work-stealing runtime often resumes the task on another
 //! core. There the state of the open calls is not in the CPU cache, and freed memory must be returned to the thread
-//! that allocated it. Without pinning, that costs up to a fifth of the CPU time.
+//! that allocated it. Without pinning, these two effects cost up to a fifth of the CPU time.
 
 use std::io;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ pub(super) struct ConnectionThreads {
 
 struct Thread {
     runtime: Handle,
-    /// Counts the thread's connections by its reference count: each holds a clone.
+    /// The thread's connections each hold a clone, which counts them.
     connection_token: Arc<()>,
     /// Dropping this sender stops the thread.
     _stop_tx: oneshot::Sender<()>,
@@ -55,8 +55,8 @@ impl Thread {
 }
 
 impl ConnectionThreads {
-    /// Allows as many threads as the current runtime has workers. With a single worker no work is stolen, so
-    /// connections stay on that runtime.
+    /// Allows as many threads as the current runtime has workers. With a single worker, no task can move between
+    /// threads, so connections stay on the current runtime.
     pub(super) fn new() -> Self {
         let workers = Handle::current().metrics().num_workers();
         Self {

@@ -33,8 +33,8 @@ impl BodyLimit {
         }
     }
 
-    /// The highest limit that any broker has reported, capped at `ceiling`; the configured value until the first
-    /// report. A broker with a lower limit refuses larger messages itself.
+    /// The highest limit that any broker has reported, capped at `ceiling`. Before the first report, it is the
+    /// configured value. A broker with a lower limit refuses larger messages itself.
     pub(crate) fn get(&self) -> usize {
         self.current.load(Ordering::Relaxed)
     }

@@ -24,7 +24,7 @@ pub(crate) struct Connector {
 
 /// Wraps the dialer of in-process brokers. Dialing starts the broker's end of the connection on the dialing thread's
 /// runtime. A broker's handlers may block, so they must stay off the proxy's connection threads. The wrapper therefore
-/// always dials within the runtime in which it was created.
+/// always dials within the runtime that was current when the wrapper was created.
 fn in_current_runtime(dial: Dialer) -> Dialer {
     let runtime = Handle::current();
     Arc::new(move |address| {
@@ -44,7 +44,7 @@ impl Connector {
         }
     }
 
-    /// `request_handler` serves the requests that brokers send to it.
+    /// `request_handler` serves the requests that brokers send to the new client.
     pub(crate) fn client(
         &self,
         request_handler: Arc<dyn ServerRequests>,

@@ -45,15 +45,15 @@ impl Reachability {
         self.outage.lock().clone()
     }
 
-    /// The outage, if it is specific to this proxy: masters exist, but none answers it. Missing name servers or masters
-    /// are left out, because other servers report those too.
+    /// The outage, if it is specific to this proxy: masters exist, but none answers this proxy. A lack of name servers
+    /// or masters is left out, because other servers report that too.
     pub(crate) fn local_problem(&self) -> Option<String> {
         let outage = self.outage()?;
         matches!(outage, Outage::NoBrokerAnswers(_)).then(|| outage.to_string())
     }
 
-    /// Describes an unreachable master of the proxy's cluster while some other master answers. A proxy embedded in a
-    /// broker can reach that broker, and yet fail to reach the others.
+    /// Describes a partial outage: a master of the proxy's cluster is unreachable, while another master answers. A
+    /// proxy embedded in a broker can reach that broker, and yet fail to reach the others.
     pub(crate) fn partial_outage(&self) -> Option<String> {
         self.partial_outage.lock().clone()
     }
@@ -104,8 +104,9 @@ impl Reachability {
     }
 }
 
-/// Whether to log `outage`: when the proxy was healthy before, or when the outage has just become `NoBrokerAnswers`.
-/// Missing name servers or masters at startup are thus not logged, since a proxy may start before its cluster.
+/// Whether to log `outage`. It is logged if the proxy was healthy before, or if the outage has just become
+/// `NoBrokerAnswers`. Missing name servers or masters at startup are thus not logged, since a proxy may start before
+/// its cluster.
 fn should_warn(outage: &Outage, before: Option<&Outage>) -> bool {
     match before {
         None => true,

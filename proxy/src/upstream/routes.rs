@@ -23,8 +23,8 @@ use crate::wire::status::{Refusal, Result};
 
 /// Caps the queue count in a name server's answer, to bound memory.
 const MAX_QUEUES: i32 = 65_536;
-/// A route that no request uses is still refreshed after this many `route_refresh` intervals. The procedure for
-/// resizing a topic assumes that no cached route is older than 35 s.
+/// Even a route that no request uses is refreshed after this many `route_refresh` intervals. The procedure for resizing
+/// a topic assumes that no cached route is older than 35 s.
 const IDLE_PERIODS: u32 = 4;
 const DEFAULT_CLUSTER: &str = "DefaultCluster";
 
@@ -102,11 +102,10 @@ impl Route {
 
 #[derive(Default)]
 struct CachedTopic {
-    /// The cached route, and when a request last fetched it or triggered its refresh. That time also tells whether the
+    /// The cached route, and when a request last fetched it or triggered its refresh. That time also shows whether the
     /// route is still in use.
     cached: Mutex<Option<(Arc<Route>, Instant)>>,
-    /// Locked during a fetch. After a successful fetch it holds (start time, `None`), and after a failed one (end time,
-    /// the error).
+    /// Locked during a fetch. Holds (start time, `None`) after a success, and (end time, error) after a failure.
     last_fetch: tokio::sync::Mutex<Option<(Instant, Option<Refusal>)>>,
 }
 
@@ -230,7 +229,7 @@ impl Routes {
         let mut request = Command::request(request::GET_ROUTEINFO_BY_TOPIC)
             .with_ext("topic", topic)
             .with_ext(WITH_ABSENT_SETS, "true");
-        // For Rust clients, the name server returns the master's own address instead of a load balancer's.
+        // Only Rust clients get the master's own address instead of a load balancer's.
         request.language = minimq_protocol::Language::Rust;
         let answer = self.call_name_server(request).await?;
         match answer.code {
@@ -241,8 +240,8 @@ impl Routes {
         }
     }
 
-    /// Fetches the route, and adds the broker sets of the previous route `last` that are missing only because their
-    /// master is down. They stay for `route_retention`.
+    /// Fetches the route. A broker set of the previous route `last` is added if it is missing only because its master
+    /// is down. Such a set stays for `route_retention`.
     async fn fetch_merged_route(&self, topic: &str, last: Option<&Route>) -> Result<Route> {
         let mut route = self.fetch_registered_route(topic).await?;
         let previous_sets = last.map_or(&[][..], |last| &last.brokers);
@@ -278,9 +277,9 @@ impl Routes {
         Ok(route)
     }
 
-    /// Removes the write queues of sets that have no master and that an operator has drained (closed for sends).
-    /// Normally a set's master registers that change. Without a master, the route would keep the queues, and their
-    /// message groups would stay blocked.
+    /// Removes the write queues of each set that has no master and that an operator has drained (closed for sends).
+    /// Normally the set's master registers that change. Without a master, the route would keep the queues, and the
+    /// message groups that map to them would stay blocked.
     async fn close_inactive_sets(&self, route: &mut Route) -> Result<()> {
         let is_writable_without_master =
             |broker: &Broker| broker.master.is_none() && broker.write_queues > 0;
@@ -343,7 +342,7 @@ impl Routes {
     }
 
     /// The masters on which to auto-create a topic, given the route of the template topic. They belong to one cluster,
-    /// and all proxies choose the same.
+    /// and all proxies choose the same cluster.
     pub(crate) fn masters_for_new_topic(&self, template: &Route) -> Vec<Arc<str>> {
         let clusters = template.brokers.iter().map(|broker| &broker.cluster);
         let first = clusters.min_by_key(|name| (*name != DEFAULT_CLUSTER, *name));
@@ -355,7 +354,7 @@ impl Routes {
         brokers.filter_map(|broker| broker.master.clone()).collect()
     }
 
-    /// Asks one name server after the other, each once, until one answers, whatever the answer's code is.
+    /// Asks each name server once, in turn, until one answers. An answer with an error code counts too.
     async fn call_name_server(&self, request: Command) -> Result<Command> {
         let first = self.preferred_name_server.load(Ordering::Relaxed);
         let timeout = self.timings.name_server_timeout;
@@ -363,8 +362,8 @@ impl Routes {
         let mut last_error = String::new();
         for at in (first..first + count).map(|step| step % count) {
             let addr = &self.name_servers[at];
-            // Advance the preference before the call. If this name server hangs and the caller is cancelled, the next
-            // caller then starts with another one.
+            // Move `preferred_name_server` on before the call. If this name server hangs and the caller is cancelled,
+            // the next caller then starts with another one.
             self.preferred_name_server
                 .store((at + 1) % count, Ordering::Relaxed);
             match self.client.call(addr, request.clone(), timeout).await {

@@ -10,14 +10,14 @@ use crate::wire::status::{Refusal, Result, code};
 /// The estimated memory of a connection with its client, and of a call in flight.
 pub(crate) const CONNECTION_BYTES: usize = 64 << 10;
 pub(crate) const CALL_BYTES: usize = 8 << 10;
-/// A smaller drop in load does not trigger a release.
+/// A drop in load must be at least this large for free memory to be returned.
 const MIN_RELEASE_BYTES: usize = 1 << 20;
 /// The estimated memory of a subscription or a producer's topic, without its strings.
 const SUBSCRIPTION_BYTES: usize = 256;
 /// Each subscription is in memory three times: once in the client's session, and twice in the task that watches the
 /// client's access rights.
 const SUBSCRIPTION_COPIES: usize = 3;
-/// The subscriptions of one client may take this fraction of the limit, so that it leaves room for the others.
+/// The subscriptions of one client may take the limit divided by this number, which leaves room for other clients.
 const CLIENT_SHARE_DIVISOR: u64 = 4;
 
 pub(crate) struct MemoryBudget {
@@ -28,8 +28,8 @@ pub(crate) struct MemoryBudget {
     pub(crate) responses: ByteCount,
     /// The topics and filters that sessions keep.
     pub(crate) subscriptions: ByteCount,
-    /// The estimated memory of connections and calls. It counts as load, but `limit` does not apply: their number is
-    /// limited instead.
+    /// The estimated memory of connections and calls. It counts towards the load that `release_when_idle` watches.
+    /// `limit` does not apply, because their number is limited instead.
     pub(crate) overhead: ByteCount,
 }
 
@@ -84,8 +84,8 @@ impl MemoryBudget {
             peak = load.max(peak);
             if load <= peak / 2 && peak - load >= MIN_RELEASE_BYTES {
                 let _ = tokio::task::spawn_blocking(release).await;
-                // Lower the peak only gradually, so that the next periods release memory again. Connections to brokers
-                // close some seconds after their clients, so their memory is not free yet.
+                // Lower the peak only gradually, so that the next periods release memory again. A client's connections
+                // to brokers close some seconds after the client has left, so their memory is not free yet.
                 peak -= (peak - load) / 4;
             }
         }

@@ -29,8 +29,8 @@ const TRACE_CONTEXT: &str = "TRACE_CONTEXT";
 const EMPTY_PROPERTIES: &str = "__EMPTY_PROPERTIES";
 /// Separates the names in `EMPTY_PROPERTIES`. It cannot occur in a name, since control characters are refused.
 const NAME_LIST_SEPARATOR: &str = "\t";
-/// Reserved property names in addition to those of RocketMQ 4.x and of timers: the names that 5.5 reserves, and those
-/// that store a field of the gRPC message.
+/// Reserved property names besides those of RocketMQ 4.x and timers. RocketMQ 5.5 reserves some, and the others store
+/// fields of the gRPC message.
 const RESERVED: [&str; 19] = [
     EMPTY_PROPERTIES,
     BORN_HOST,
@@ -89,7 +89,8 @@ fn require(holds: bool, code: i32, reason: &str) -> Result<()> {
     }
 }
 
-/// Whether the text can be the value of a property. The stored form has control characters as separators.
+/// Whether the text can be the value of a property. Control characters are refused, because the stored form uses them
+/// as separators.
 fn is_valid_property_text(text: &str) -> bool {
     !name::is_blank(text) && !text.contains(char::is_control)
 }
@@ -111,8 +112,8 @@ pub(crate) fn decode(encoded: Bytes) -> Result<Message> {
     prost::Message::decode(encoded).map_err(malformed_request)
 }
 
-/// Validates a message and converts it for a send. `charge` already covers the encoded bytes; this adds the size of the
-/// result and the growth of the body by decompression.
+/// Validates a message and converts it for a send. `charge` already covers the encoded bytes. This function adds the
+/// converted message's size, and the body's growth by decompression.
 pub(crate) fn validate(
     topic: &str,
     message: Message,
@@ -415,7 +416,7 @@ pub(crate) fn from_record(
             property::DELAY => is_delayed = value != "0",
             property::RETRY_TOPIC => original_topic = Some(value),
             // `TIMER_DELIVER_MS` is the time that the producer requested. The broker appends `TIMER_OUT_MS`, the time
-            // that it scheduled, even for a relative delay. Being later in the list, that value wins.
+            // that it scheduled, even for a relative delay. `TIMER_OUT_MS` comes later in the list, so it wins.
             property::TIMER_DELIVER_MS | property::TIMER_OUT_MS => {
                 system.delivery_timestamp = value.parse().ok().map(Time::of_ms)
             }
@@ -460,8 +461,8 @@ pub(crate) fn from_record(
     })
 }
 
-/// Restores the empty-valued properties named in `list`. Skips invalid and existing names, because a remoting client
-/// may have written the list or set a value since.
+/// Restores the empty-valued properties named in `list`. Skips names that are invalid or already have a value, because
+/// a remoting client may have written the list or set a value since.
 fn add_empty_properties(list: &str, properties: &mut Vec<Property>) {
     for key in list.split(NAME_LIST_SEPARATOR).take(MAX_PROPERTIES) {
         if is_valid_property_text(key)

@@ -66,8 +66,8 @@ pub mod message_type {
     pub const DELAY: i32 = 3;
     pub const TRANSACTION: i32 = 4;
     pub const PRIORITY: i32 = 6;
-    /// The types that a topic without a declared type accepts. `PRIORITY` is excluded, because such a topic would not
-    /// deliver by priority.
+    /// The message types that a topic accepts if it declares no type. `PRIORITY` is excluded, because such a topic
+    /// would not deliver by priority.
     pub const MIXED: [i32; 4] = [NORMAL, FIFO, DELAY, TRANSACTION];
     /// All types, with their names in the topic attribute `message.type`.
     pub const ALL: [(i32, &str); 5] = [

@@ -14,10 +14,11 @@ use prost::Message;
 use crate::wire::memory::MemoryBudget;
 use crate::wire::status::{Refusal, Result, code};
 
-/// One connection may take this fraction of the limit, so that a client that does not read leaves room for the others.
+/// One connection may take the limit divided by this number, so that a client that does not read leaves room for the
+/// others.
 const CONNECTION_SHARE_DIVISOR: u64 = 4;
-/// A call's first response is exempt from the memory limit up to this size, which is less than the memory that the open
-/// call takes anyway.
+/// A call's first response is exempt from the memory limit up to this size. The open call takes more memory than that
+/// anyway.
 const SMALL_RESPONSE_BYTES: usize = 4 << 10;
 /// The length of gRPC's message prefix: a compression flag and a 32-bit length.
 const PREFIX_LEN: usize = 5;
@@ -60,7 +61,7 @@ impl AsRef<[u8]> for UnsentResponse {
     }
 }
 
-/// Appends a message as gRPC frames it.
+/// Appends a message with gRPC's 5-byte prefix.
 pub(crate) fn append(message: &impl Message, out: &mut Vec<u8>) {
     let len = message.encoded_len();
     out.reserve(PREFIX_LEN + len);

@@ -49,8 +49,8 @@ pub mod code {
     pub const SLAVE_PERSISTENCE_TIMEOUT: i32 = 50402;
 }
 
-/// Error texts are truncated to this length. They may quote the request, and are sent even to a client that has used up
-/// its memory budget in the proxy, so their size must be bounded.
+/// Error texts are truncated to this length. Their size must be bounded, because they may quote the request, and are
+/// sent even to a client that has used up its memory budget in the proxy.
 const MAX_REASON_BYTES: usize = 2048;
 
 /// The prefix of a broker's error text when its access control refuses a request.
@@ -105,7 +105,7 @@ impl Refusal {
         matches!(self.retry, Retry::Soon | Retry::OutcomeUnknown)
     }
 
-    /// Whether a send that has failed so may have stored its messages nevertheless.
+    /// Whether a send may have stored its messages although it has failed with this refusal.
     pub(crate) fn may_have_stored(&self) -> bool {
         match (self.broker_code, self.kind) {
             _ if self.retry == Retry::OutcomeUnknown => true,
@@ -119,7 +119,8 @@ impl Refusal {
                 _,
             ) => true,
             (_, Some(kind)) => kind == RefusalKind::StoreFailed,
-            // Brokers use both codes for unconfirmed messages too. Old accounts are refused with the first.
+            // Brokers also use these codes for stored but unconfirmed messages. Access control refuses with
+            // `SYSTEM_ERROR` too, but then nothing is stored.
             (Some(response::SYSTEM_ERROR | response::SYSTEM_BUSY), None) => {
                 self.code != code::UNAUTHORIZED
             }

@@ -7,7 +7,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Starts a thread that gives free pages back to the system.
 ///
-/// mimalloc does that only while the program allocates, so a server that falls idle after a peak would keep them.
+/// mimalloc itself does that only while the program allocates, so a server that falls idle after a peak would keep the
+/// pages.
 pub(crate) fn release_free_memory_periodically() {
     #[cfg(feature = "allocator")]
     {
