@@ -99,7 +99,7 @@ fn with_ports(lists: &[PeerList], port: Option<u16>) -> Result<Vec<Peer>, String
     }
 }
 
-/// A node's host and base port. Together they are the address of its name server, if it runs one.
+/// A node's host and base port. Its name server, if any, has this address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Peer {
     pub(super) host: String,

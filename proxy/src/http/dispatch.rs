@@ -18,7 +18,7 @@ const OPENAPI_PATH: &str = "/v1/openapi.json";
 const OPENAPI: &str = include_str!("openapi.json");
 
 pub(crate) struct Answer {
-    /// The name of the operation in metrics.
+    /// The operation's name in metrics.
     pub(crate) operation: &'static str,
     pub(crate) response: Response<Vec<u8>>,
 }

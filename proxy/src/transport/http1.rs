@@ -85,7 +85,7 @@ fn explain(failure: &hyper::Error, read_timeout: Duration) -> Error {
     }
 }
 
-/// Writes the last response on a connection that hyper no longer serves.
+/// Writes the last response after hyper has given up.
 async fn write_last(stream: &mut Stream, response: Response<Vec<u8>>) -> io::Result<()> {
     let head = format!(
         "HTTP/1.1 {}\r\ncontent-type: application/json\r\ncontent-length: {}\r\nconnection: close\r\n\r\n",
