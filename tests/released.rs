@@ -380,7 +380,7 @@ fn a_catalog_of_a_release_opens_with_its_settings_and_takes_changes() {
     });
 }
 
-/// Whether the archive of a managed store has the notes in which releases since `5efdcc4` keep times and purges.
+/// Whether the archive of a managed store has the notes in which the later releases keep times and purges.
 pub(crate) fn has_archive_notes(data: &Path) -> bool {
     let files = crate::safe_start::files(&data.join("archive"));
     files
