@@ -24,16 +24,16 @@ use crate::handler::not_supported;
 use crate::state::State;
 use crate::upload::hash_of;
 
-/// The error for a filter whose own start code has failed. The numbers are the error codes that a filter can get when
-/// it reads a parameter, and may pass on.
+/// The error for a filter whose start function has failed. Such a filter often returns the error code that it got from
+/// reading a parameter, so the text explains those codes.
 const WRONG_PARAMETERS: &str = "it does not start with these parameters (-1 stands for a missing one, -3 for one that \
     is no number)";
 
 /// The longest wait for a compilation. The broker gives up after 12 s, which leaves 2 s for transferring a large module
 /// on a busy machine.
 const MAX_COMPILE_WAIT: Duration = Duration::from_secs(10);
-/// A request to load a filter waits this multiple of `filterCompileWait`, because the admin tools of earlier releases
-/// do not retry a deployment.
+/// Loading a filter may take this multiple of `filterCompileWait`. The `mqadmin` of earlier releases would not try
+/// again after a timeout.
 const DEPLOY_WAIT_FACTOR: u32 = 3;
 
 #[derive(Default)]

@@ -60,9 +60,8 @@ impl Opener<'_> {
         let journal = &opened.journal;
         let gaps = opened.journal.gaps();
         let may_become_slave = config.is_slave() || config.store.enable_controller_mode;
-        // A damaged range still awaits a copy, so this broker must not be master: new messages would take the queue
-        // offsets of the missing ones. If there are unaccepted gaps too, their error is reported below instead, because
-        // it is more helpful.
+        // While a damaged range awaits a copy, this broker must not be master: new messages would take the queue
+        // offsets of the missing ones. An error about gaps in the journal is more helpful, so it takes precedence.
         if let Some(damaged_range) = opened.damaged_ranges().first_unrepaired()
             && (gaps.is_empty() || journal.log().are_accepted(&gaps))
         {
@@ -80,8 +79,8 @@ impl Opener<'_> {
             for line in opened.salvage()? {
                 tracing::error!("{line}");
             }
-            // The lost records may have listed archived segments. Assume that messages which have left the commit log
-            // are in the archive.
+            // The journal records which messages are archived, and those records may be among the lost ones. So assume
+            // that the archive has all messages that have left the commit log.
             unlisted::extend_archived_ranges(config, &opened.store, journal.tables());
         } else if may_become_slave && gap_from_later_release(&gaps).is_none() {
             // Start anyway: another member may supply the records later.
@@ -142,9 +141,8 @@ impl Opener<'_> {
         let filters = RegisteredFilters::load(root, config, clock.now_ms(), stored_before)?;
         let log = StoreLog::new(store.clone(), clock.clone(), Exports::open(root)?, root)?;
         let journal = Journal::open(log, Tables::empty(filters.into()))?;
-        // A log that yields no tables is normal for a new store or one from RocketMQ. But here the JSON files were
-        // exported from a journal, so the log once had a journal. Its snapshot may have been in log files that were
-        // deleted, which counts as a gap.
+        // A new store, or one from RocketMQ, has no journal. But if the JSON files were exported from a journal, there
+        // once was one, and its snapshot may have been in deleted log files. That counts as a gap.
         if !journal.is_source_of_tables() && journal.log().exports.are_all_exported()? {
             journal.record_gap_if_snapshot_deleted();
         }

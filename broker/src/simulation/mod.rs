@@ -193,7 +193,7 @@ fn whole_clusters_obey_their_catalog_under_any_changes_and_faults() {
 #[test]
 #[ignore = "a soak; .ci/run runs it"]
 fn seeds_with_rare_crossings_pass() {
-    for seed in [134, 270, 1203] {
+    for seed in [134, 270, 1203, 844_602_405_251] {
         run(seed, lone_store::run);
     }
 }

@@ -214,7 +214,7 @@ struct ScrapeCollector {
 
 impl fmt::Debug for ScrapeCollector {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.debug_struct("Look").finish_non_exhaustive()
+        out.debug_struct("ScrapeCollector").finish_non_exhaustive()
     }
 }
 

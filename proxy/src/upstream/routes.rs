@@ -23,8 +23,8 @@ use crate::wire::status::{Refusal, Result};
 
 /// Caps the queue count in a name server's answer, to bound memory.
 const MAX_QUEUES: i32 = 65_536;
-/// Even a route that no request uses is refreshed after this many `route_refresh` intervals. The procedure for resizing
-/// a topic assumes that no cached route is older than 35 s.
+/// Even an unused route is refreshed after this many `route_refresh` intervals, because `mqadmin topic resize` relies
+/// on all clients having the new route within 35 s.
 const IDLE_PERIODS: u32 = 4;
 const DEFAULT_CLUSTER: &str = "DefaultCluster";
 
@@ -102,10 +102,10 @@ impl Route {
 
 #[derive(Default)]
 struct CachedTopic {
-    /// The cached route, and when a request last fetched it or triggered its refresh. That time also shows whether the
-    /// route is still in use.
+    /// The route, and the last time that a request asked the name servers for it. An old time means that it is unused.
     cached: Mutex<Option<(Arc<Route>, Instant)>>,
-    /// Locked during a fetch. Holds (start time, `None`) after a success, and (end time, error) after a failure.
+    /// Locked during a fetch. After a success, it holds the time at which that fetch began. After a failure, it holds
+    /// the time of the failure and the error.
     last_fetch: tokio::sync::Mutex<Option<(Instant, Option<Refusal>)>>,
 }
 
@@ -229,7 +229,7 @@ impl Routes {
         let mut request = Command::request(request::GET_ROUTEINFO_BY_TOPIC)
             .with_ext("topic", topic)
             .with_ext(WITH_ABSENT_SETS, "true");
-        // Only Rust clients get the master's own address instead of a load balancer's.
+        // A name server gives other clients the address of the load balancer, but the proxy needs the master itself.
         request.language = minimq_protocol::Language::Rust;
         let answer = self.call_name_server(request).await?;
         match answer.code {
@@ -277,9 +277,9 @@ impl Routes {
         Ok(route)
     }
 
-    /// Removes the write queues of each set that has no master and that an operator has drained (closed for sends).
-    /// Normally the set's master registers that change. Without a master, the route would keep the queues, and the
-    /// message groups that map to them would stay blocked.
+    /// Removes the write queues of each set that has no master and that an operator has drained (closed for sends). A
+    /// master would remove them from the route itself. If they stayed, the message groups that map to them would remain
+    /// blocked.
     async fn close_inactive_sets(&self, route: &mut Route) -> Result<()> {
         let is_writable_without_master =
             |broker: &Broker| broker.master.is_none() && broker.write_queues > 0;

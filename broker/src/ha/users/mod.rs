@@ -69,7 +69,7 @@ pub(crate) struct ReplicatedUsers {
 struct State {
     /// `None` until users were sent to a slave or received from a master.
     revision: Option<Revision>,
-    /// The active users when they were last found equal to those of the cluster's catalog.
+    /// The users that the catalog has last confirmed. While they are still the active ones, no comparison is needed.
     applied_from_catalog: Weak<Users>,
 }
 
@@ -81,8 +81,8 @@ impl ReplicatedUsers {
         config: &BrokerConfig,
     ) -> Option<Arc<Self>> {
         let control = control.filter(|control| control.users().is_ok())?.clone();
-        // Only masters with configured roles may share `users.json`, and only outside their store folders. So a slave,
-        // or a broker whose file is inside its store, is the only broker that writes it, and any outside change is an
+        // Several masters may use the same `users.json`, but only if their roles are configured and the file lies
+        // outside their stores. In any other case this broker is the file's only writer, so an outside change is an
         // operator's.
         if config.is_slave()
             || config
@@ -139,8 +139,8 @@ impl Replication {
     pub(crate) fn missing_users_problem(&self) -> Option<String> {
         self.users.as_ref()?.missing_file_problem().or_else(|| {
             if !self.role.is_known() {
-                // No role is assigned yet. Report only missing users that block an election; other causes are reported
-                // as election problems.
+                // Before the first election, missing users are a problem only if they keep this broker from being
+                // elected.
                 return self.election_blocker();
             }
             self.is_new_slave().then(|| {
