@@ -51,11 +51,11 @@ pub(crate) fn check_records(
         };
         // A message body can imitate a record, so the search uses the offsets in the consume queues to recognize real
         // records.
-        let indexed_record_starts = |range| queues.record_starts(&range);
+        let is_in_queues = |range| Ok(!queues.record_starts(&range)?.is_empty());
         let to = match size {
             Some(size) => offset + size as i64,
             None => RecordSearch::new(&files)
-                .end_of_damage(offset, log_end, |_| true, indexed_record_starts)?
+                .end_of_damage(offset, log_end, |_| true, is_in_queues)?
                 .unwrap_or(log_end),
         };
         tracing::error!(from = offset, to, reason, "damaged part of the commit log");

@@ -17,7 +17,6 @@ use super::file::LogFile;
 use super::scanner::{LONGEST_RECORD, LogScanner, Step, classify};
 use crate::error::StoreError;
 use crate::offset::PhysicalOffset;
-use crate::record_location::RecordPlace;
 
 const SEARCH_CHUNK_BYTES: usize = 1 << 16;
 
@@ -98,17 +97,18 @@ impl RecordSearch {
     }
 
     /// The offset of the first real record after the damage at `damaged_at`. The log is known to reach `known_end`,
-    /// which is a record boundary. `queued_in` returns the records that the consume queues list in a range.
+    /// which is a record boundary. `is_real` says whether the caller has proof of a chain, such as a consume queue
+    /// that refers to one of its records.
     ///
     /// A valid checksum does not prove a record real, because a producer can put a whole chain of imitations into a
-    /// body. But such a chain ends within that body. So a record is accepted only if a consume queue refers to a record
-    /// of its chain, or if the chain reaches too far to lie within one body.
+    /// body. But such a chain ends within that body. So a record is accepted only with the caller's proof, or if its
+    /// chain reaches too far to lie within one body.
     pub(crate) fn end_of_damage(
         &mut self,
         damaged_at: i64,
         known_end: i64,
         accepts: impl Fn(&RecordRef<'_>) -> bool,
-        queued_in: impl Fn(Range<PhysicalOffset>) -> Result<Vec<RecordPlace>, StoreError>,
+        is_real: impl Fn(Range<PhysicalOffset>) -> Result<bool, StoreError>,
     ) -> Result<Option<i64>, StoreError> {
         let mut from = damaged_at + 1;
         while let Some(first) = self.next_record(from..known_end.saturating_add(1), &accepts)? {
@@ -122,7 +122,7 @@ impl RecordSearch {
             else {
                 return Ok(Some(first.start));
             };
-            if !queued_in(PhysicalOffset(first.start)..PhysicalOffset(chain_end))?.is_empty() {
+            if is_real(PhysicalOffset(first.start)..PhysicalOffset(chain_end))? {
                 return Ok(Some(first.start));
             }
             from = chain_end.max(first.end);

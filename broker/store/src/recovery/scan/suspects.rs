@@ -181,10 +181,16 @@ impl Pass<'_, '_> {
         }
         let (queues, last_stored) = (&self.queues, self.last_store_timestamp);
         let is_current = |record: &RecordRef<'_>| !is_stale(record, queues, last_stored);
-        let known_record_starts = |range| self.derived.record_starts(range);
-        let Some(next) =
-            self.search
-                .end_of_damage(at, self.durable, is_current, known_record_starts)?
+        // Known damage begins at the boundary of a real record, so a chain that ends exactly there is real too. That is
+        // the only proof for the records between two damaged ranges if their queues are lost.
+        let is_real = |chain: Range<PhysicalOffset>| {
+            let mut known_damage = self.scan.known_damage.iter();
+            Ok(known_damage.any(|part| part.range.from == chain.end)
+                || !self.derived.record_starts(chain)?.is_empty())
+        };
+        let Some(next) = self
+            .search
+            .end_of_damage(at, self.durable, is_current, is_real)?
         else {
             return Ok(false);
         };
