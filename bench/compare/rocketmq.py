@@ -58,7 +58,9 @@ def nodes(programs: Path, launch: list[object], client: Client, topics: list[str
         if not (line := serving.stdout and serving.stdout.readline()):
             raise SystemExit("the nodes have not started")
         access = json.loads(line)
-        create_topics_and_groups(programs, topics, "-n", access["name_server"], "--credentials", access["credentials"], "--tls-ca", access["authorities"])
+        create_topics_and_groups(
+            programs, topics, "-n", access["name_server"], "--credentials", access["credentials"], "--tls-ca", access["authorities"]
+        )
         address = access["name_server" if client is Client.CLASSIC else "proxy"]
         yield Cluster(address, access["pids"], {"user": access["user"], "password": access["password"]})
 
@@ -70,13 +72,28 @@ def replicas(programs: Path, installed: Path, folder: Path, client: Client, topi
 
         def java(heap: str, main_class: str) -> list[object]:
             properties = [f"-Duser.home={home}", f"-Drocketmq.home.dir={home}", f"-Drocketmq.namesrv.addr={NAME_SERVER}"]
-            return ["java", f"-Xms{heap}", f"-Xmx{heap}", *OPENED_PACKAGES, *properties, "-cp", f"{jars(installed)}/*", f"org.apache.rocketmq.{main_class}"]
+            return [
+                "java",
+                f"-Xms{heap}",
+                f"-Xmx{heap}",
+                *OPENED_PACKAGES,
+                *properties,
+                "-cp",
+                f"{jars(installed)}/*",
+                f"org.apache.rocketmq.{main_class}",
+            ]
 
         commands = {}
         for broker_id in range(3):
             port, file = MASTER_PORT + 10 * broker_id, Path(home, f"broker-{broker_id}.conf")
             role = "SLAVE" if broker_id else "SYNC_MASTER"
-            own = {"brokerId": broker_id, "brokerRole": role, "listenPort": port, "haListenPort": port + 1, "storePathRootDir": f"{home}/store-{broker_id}"}
+            own = {
+                "brokerId": broker_id,
+                "brokerRole": role,
+                "listenPort": port,
+                "haListenPort": port + 1,
+                "storePathRootDir": f"{home}/store-{broker_id}",
+            }
             file.write_text("".join(f"{key}={value}\n" for key, value in (BROKER_KEYS | own).items()))
             if client is Client.GRPC and broker_id == 0:
                 proxy_file = Path(home, "proxy.json")
