@@ -20,10 +20,10 @@ from typing import Any
 
 import chart
 import rabbitmq
-import rocketmq
+import stock_clusters
 import systems
 from chart import Bars
-from rocketmq import Client
+from stock_clusters import Client
 from systems import OURS, Cluster, Figure, free_ports, run
 
 REPLICAS = 3
@@ -137,8 +137,8 @@ class Bench:
         topics = [f"Bench-{load.rate or 0}-{number}" for load in loads for number in range(self.java_round_count(load, JIT_SECONDS))]
         for client in Client:
             starts = {
-                f"nodes-{client.name.lower()}": rocketmq.nodes(self.programs, self.launch_options(), client, topics),
-                f"rocketmq-{client.name.lower()}": rocketmq.replicas(self.programs, self.installed, self.folder, client, topics),
+                f"nodes-{client.name.lower()}": stock_clusters.nodes(self.programs, self.launch_options(), client, topics),
+                f"rocketmq-{client.name.lower()}": stock_clusters.replicas(self.programs, self.installed, self.folder, client, topics),
             }
             for system in filter(chosen.__contains__, starts):
                 with starts[system] as cluster:
