@@ -2,8 +2,8 @@
 //! says why they matter, and how a group that was mistaken for a new one is rewound. The task runs *discovery rounds*:
 //!
 //! 1. `find_sets` gets the other broker sets from the name servers.
-//! `ask_sets` asks those sets for their readers, and *adopts* each reader: gives it offsets at the beginning of the
-//! queues here.
+//! 2. `ask_sets` asks those sets for their readers, and *adopts* each reader: gives it offsets at the beginning of the
+//!    queues here.
 //! 3. `publish` stores in `positions.new_sets` the topics about which all sets have answered, for the handlers of
 //!    offset requests. On the other topics, every group without offsets starts at the beginning.
 //!
