@@ -62,7 +62,7 @@ pub(crate) async fn append_collected(
 /// Handles two rare cases before a batch is planned. Their futures are boxed to keep the task of every connection
 /// small.
 ///
-/// Parked sends that are no longer blocked are awaited, so that the new sends need not be parked behind them.
+/// - Parked sends that are no longer blocked are awaited, so that the new sends need not be parked behind them.
 /// - With `quickFailover`, if the store refuses appends, a brief wait for slaves may avoid a refusal.
 async fn wait_until_ready(broker: &Broker, pending_queues: &mut PendingQueues) {
     if !pending_queues.is_empty() {
