@@ -106,7 +106,7 @@ impl ConsumeQueue {
         drop(writer);
         if was_clean_stop {
             // A clean shutdown has synced all entries.
-            self.set_flushed(self.write_for_flush()?);
+            self.set_flushed_if_unchanged();
         }
         if contiguous_starts.len() < starts.len() {
             tracing::warn!(

@@ -605,8 +605,8 @@ impl ConsumeQueue {
         Ok(writer.flush_point())
     }
 
-    /// Called in recovery after a sync of the file system. If no record was dispatched again, all entries are on disk,
-    /// and the next flush can skip the queue.
+    /// Called in recovery, when the files are known to be synced. If no record was dispatched again, all entries are
+    /// on disk, and the next flush can skip the queue.
     pub(super) fn set_flushed_if_unchanged(&self) {
         let writer = self.writer.lock();
         if !writer.recently_used && writer.written == writer.next {
