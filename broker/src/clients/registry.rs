@@ -106,7 +106,8 @@ struct ConsumerGroup {
     subscriptions: BTreeMap<String, Arc<Subscription>>,
     members: HashMap<u64, Member>,
     topic_list_charges: HashMap<u64, Charge>,
-    /// By topic and queue id. Only [`ClientRegistry::begins`] fills it.
+    /// The offsets at which consumers have started, by topic and queue id. Only [`ClientRegistry::begins`] fills this
+    /// map.
     start_offsets: HashMap<(String, i32), i64>,
 }
 
@@ -481,9 +482,9 @@ impl ClientRegistry {
     /// Records where to deliver the replies to a client's request-reply messages. A connection has at most one client
     /// id.
     ///
-    /// The broker may not have noticed that a client's old connection is dead, so a new connection takes over. The new
-    /// one must have the same account, and must have sent a heartbeat with the client id. The id in a request is not
-    /// enough, because a responder that passes a request on names that id too.
+    /// The broker may not have noticed that a client's old connection is dead, so a new connection takes over. It must
+    /// have the same account, and must have sent a heartbeat with the client id. The id in a request is not enough,
+    /// because a responder that forwards the request names the same id.
     pub(crate) fn register_requester(
         &self,
         client_id: &str,

@@ -14,8 +14,8 @@ use crate::log::{Log, PendingChange};
 use crate::metadata::Metadata;
 use crate::state::{Change, QueueLocks};
 
-/// Clients may lock queues that this broker does not have, but only while the total number of locks is below
-/// `maxQueueLocks` divided by this number.
+/// Clients may also lock queues that this broker does not have. They may do so only while the number of all locks is
+/// below `maxQueueLocks / UNKNOWN_QUEUE_DIVISOR`.
 const UNKNOWN_QUEUE_DIVISOR: usize = 100;
 
 /// When a client gets a lock that another client holds.

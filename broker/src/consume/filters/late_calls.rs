@@ -76,8 +76,9 @@ impl LateCalls {
         if let Some((call, common_prefix)) = self.find(key, messages) {
             let mut outcome = timeout_at(deadline, call).await.ok()?;
             self.0.lock().remove(&key);
-            // The late call's batch may differ from this one after the common prefix. If the call has verdicts for the
-            // whole prefix, keep just those. Any error of the call then concerns a message outside this request.
+            // After their common prefix, the late call's messages may differ from this request's. If the call has
+            // verdicts for the whole prefix, keep just those. Any error of the call then concerns a message outside
+            // this request.
             if outcome.verdicts.len() >= common_prefix {
                 outcome.verdicts.truncate(common_prefix);
                 outcome.error = None;

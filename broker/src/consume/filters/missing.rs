@@ -121,8 +121,8 @@ impl Filters {
                 .is_none()
         });
         let shared_count = visible_count - attachments.len();
-        // Only counts can be compared. Each local attachment that matches no visible one may match a hidden one. If
-        // there are too few of them, a hidden attachment is missing here.
+        // Hidden attachments can only be counted. Each local attachment that matches no visible one may match a hidden
+        // one. If fewer such local attachments exist than hidden ones, a hidden one is missing here.
         let lacks_hidden = self
             .deployed
             .all_attached()

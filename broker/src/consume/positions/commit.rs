@@ -169,8 +169,8 @@ impl Positions {
     }
 
     /// On a slave: whether the group's replicated offset lies beyond the end of the queue, and so is invalid.
-    /// Replication lag cannot cause that, since an offset arrives in the same log as the messages, after them. Offsets
-    /// from files, or from a master without a journal, lack that guarantee, so for them the result is `false`.
+    /// Replication lag cannot cause that, since an offset arrives in the same log as the messages, after them. That
+    /// does not hold for offsets from files, or from a master without a journal, so for them the result is `false`.
     pub(crate) fn is_stored_beyond_end(&self, group: &str, topic: &str, queue_id: i32) -> bool {
         let stored = self.offsets.get(group, topic, queue_id);
         let end = self.store.log_store().next_queue_offset(topic, queue_id);

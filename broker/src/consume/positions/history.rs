@@ -43,7 +43,7 @@ impl History {
     }
 }
 
-/// The offset of a pull, and the flags that tell a consumer from a tool.
+/// The offset of a pull, and two flags that distinguish a consumer's pull from a tool's.
 #[derive(Clone, Copy)]
 pub(crate) struct PullOffset {
     pub(crate) offset: i64,
@@ -91,7 +91,8 @@ impl Jump {
         })
     }
 
-    /// Whether a commit stems from before the jump. Clients repeat their last commit until they have consumed further.
+    /// Whether a commit stems from before the jump. `pulled_to` is how far the group has pulled. Clients repeat their
+    /// last commit until they have consumed further.
     fn outdates(self, commit: i64, pulled_to: i64) -> bool {
         if self.to > self.from {
             commit < self.to
@@ -101,7 +102,8 @@ impl Jump {
     }
 }
 
-/// The offsets of a queue that may stem from another history: those greater than `above`.
+/// A queue's offsets greater than `above` may stem from another history. A consumer with such an offset is sent to
+/// `resume_at`.
 struct Distrust {
     above: i64,
     resume_at: i64,
@@ -136,7 +138,8 @@ impl Positions {
         };
     }
 
-    /// Returns `None` if the pull's offset is believed, or else the offset at which it has to continue.
+    /// Returns `None` if the pull's offset is believed. Otherwise returns where the consumer has to continue, and how
+    /// to tell it.
     pub(crate) fn judge_pull(
         &self,
         reads: &mut ConnectionReads,
@@ -237,8 +240,8 @@ impl Positions {
         pull: PullOffset,
     ) -> Option<Distrust> {
         let known = reads.read(queue).history;
-        // A client that has looked up offsets before its first pull takes its position from the answers, so their
-        // history counts.
+        // A client that has looked up offsets before its first pull starts from the answers. Its offset therefore
+        // belongs to the history at the time of those answers.
         let looked_up = || Some(reads.lookups(queue.topic, queue.queue_id)?.history);
         if pull.offset <= 0
             || !history.has_forked_since(known.or_else(looked_up).unwrap_or_default())
@@ -283,8 +286,8 @@ impl Positions {
                 all.peek()?;
                 all.find(|fork| stored.unwrap_or(0) <= fork.above)
                     .or_else(|| {
-                        // The group has committed beyond all forks. But no member can have read further than this
-                        // broker has delivered.
+                        // The group has committed beyond all forks. Distrust only offsets beyond what this broker has
+                        // delivered to the group, since no member can have read that far in this history.
                         Some(Distrust {
                             above: self.pulled_to(queue).filter(|to| Some(*to) >= stored)?,
                             resume_at: stored?,

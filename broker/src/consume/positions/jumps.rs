@@ -1,4 +1,5 @@
-//! Updates a group's skipped ranges and its rates when the group *jumps*, that is, when it is moved or starts.
+//! A group *jumps* when it is moved or starts. This module then records which offsets the group has skipped, and
+//! restarts the measurement of its rates.
 
 use crate::base::Refusal;
 use crate::log::journal::{StoreLog, Writer};
@@ -7,8 +8,8 @@ use crate::state::{QueueJump, QueueOffsets, jump_changes};
 use super::{GroupQueue, Positions};
 
 impl Positions {
-    /// Calls `write_targets`, which moves a group to `targets`. Then records what the group has skipped, and lets its
-    /// rates begin anew.
+    /// Calls `write_targets`, which moves a group to `targets`. Then records what the group has skipped, and drops its
+    /// lag samples.
     pub(crate) fn jump<'w>(
         &self,
         writer: &mut Writer<'w, StoreLog>,

@@ -40,8 +40,8 @@ pub(crate) struct LagSeries {
     /// The group's last known subscription filter. It is kept after the members leave, so that a stopped group's lag
     /// does not include tags that it never subscribed to.
     pub(crate) filter: Option<Arc<PullFilter>>,
-    /// When this master last saw activity of the group: a connection, consumption or a jump. At first it is the time of
-    /// the first sample, because the group may have been active until a restart or a failover.
+    /// When this master last saw the group connected, consuming or jumping. It starts as the time of the first sample,
+    /// because the group may have been active until a restart or a failover.
     pub(crate) active_ms: Option<i64>,
 }
 

@@ -16,7 +16,7 @@
 //!    A, so they are not rewound if they read from A later.
 //!
 //! The same task *announces* the start of a new group to the other sets. The group may begin to read their queues only
-//! later, and must not start there at a later message than here.
+//! later, and must not skip the messages that have arrived there since its start here.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -142,11 +142,11 @@ impl Positions {
         written.or_else(|| self.new_sets.unwritten_starts.get(group, topic))
     }
 
-    /// Called once the answer of `set` about a topic has been processed.
+    /// Records in the topic's late starts that `set` has answered. Call it once that answer has been processed.
     pub(crate) fn confirm_starts(&self, topic: &str, set: &str) -> Result<(), Refusal> {
         let unwritten = &self.new_sets.unwritten_starts;
-        // This is called first without the journal's lock, to skip the lock if there is nothing to write, and again
-        // under it.
+        // `confirmed` is called twice: first without the journal's lock, to skip the lock if there is nothing to write,
+        // and then under it.
         let confirmed = || {
             let mut starts = self.log.tables().late_starts.of_topic(topic);
             starts.extend(unwritten.of_topic(topic));

@@ -1,10 +1,10 @@
-//! Stores where a group starts in all queues of a topic, when it first reads one of them. If the group later has no
-//! offset in a queue, that queue must have been added since, and is read from its beginning.
+//! When a group first reads a queue of a topic, this module stores where it starts in all of the topic's queues. If the
+//! group later has no offset in a queue, that queue must have been added since, and is read from its beginning.
 //!
 //! A pulling consumer chooses its start itself. Its heartbeat does not reveal the choice: the heartbeat carries no
 //! start time, and Java's polling consumer always claims to start at the end. But the consumer first looks up the
-//! queue's end or searches for a time, and then pulls or commits at the result. The broker infers the rule from that,
-//! and applies it to the other queues.
+//! queue's end or searches for a time, and then pulls or commits at the result. From these requests the broker infers
+//! whether the consumer starts at the end or at a time, and starts the other queues in the same way.
 
 use minimq_protocol::name;
 use minimq_store::StoreError;
@@ -108,7 +108,8 @@ impl Positions {
         }
         if let Some(time_ms) = lookups.time_ms {
             let starts = self.offsets_at(topic, time_ms)?;
-            // RocketMQ's clients get the message nearest to their time, which may be the one before it.
+            // A search by RocketMQ's clients finds the message nearest to their time. That may be the last message
+            // before the time, so allow a difference of 1.
             let is_near = |start: &i64| start.abs_diff(offset) <= 1;
             if starts.get(&queue.queue_id).is_some_and(is_near) {
                 self.store_start(group, topic, &starts)?;

@@ -1,5 +1,5 @@
-//! The first step of a pull request: checks that the group may read the queue, chooses the tag or SQL filter, commits
-//! the offset that the request carries, and builds the `PullPlan` for the read.
+//! The first step of a pull request. It checks that the group may read the queue, chooses the tag or SQL filter, and
+//! builds the `PullPlan` for the read. It also commits the offset that the request carries.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

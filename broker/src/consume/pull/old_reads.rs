@@ -62,8 +62,8 @@ impl Budget {
             self.credit -= bytes as i64;
             return;
         }
-        // A timer that fires late would add to every delay. So count from when this read was scheduled to start, but
-        // make up for at most `TIMER_SLACK`.
+        // A timer that fires late would add to every delay. So the delay counts from this read's scheduled start, but
+        // from at most `TIMER_SLACK` before its real start.
         let from = self.next_read_at.map_or(started, |next_read_at| {
             next_read_at.max(started - TIMER_SLACK)
         });

@@ -131,8 +131,8 @@ impl PullPlan {
     /// The offset at which a consumer resumes after asking for one beyond the end of its queue, chosen so that its
     /// group skips no message.
     fn corrected_offset(&self, pulls: &Pulls, result: &GetResult) -> QueueOffset {
-        // Admin tools ask beyond the end just to find the end. Their offset does not stem from an earlier history of
-        // the queue.
+        // Admin tools ask beyond the end just to find the end. A consumer may instead have its offset from before the
+        // topic was recreated, and then goes back to the queue's start.
         let is_consumer = *self.group != *name::TOOLS_CONSUMER_GROUP;
         if is_consumer && self.history.is_recreated_since(History::default()) {
             return result.min_offset;

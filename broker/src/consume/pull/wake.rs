@@ -107,7 +107,8 @@ impl Pulls {
         }
     }
 
-    /// The refusal comes from the validation in `resume_poll`.
+    /// Refuses the long polls whose client has lost its rights. The refusal comes from the checks that `resume_poll`
+    /// runs.
     pub(crate) fn refuse_unauthorized_polls(self: &Arc<Self>) {
         let lacks_right = |poll: &LongPoll| !poll.plan.rights.allows(poll.plan.needed_rights());
         for poll in self.held.take_where(lacks_right) {

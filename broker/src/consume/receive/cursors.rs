@@ -97,7 +97,8 @@ impl GroupWorker {
     /// Where the group begins in a queue in which it has no offset.
     fn initial_offset(&self, id: QueueRef, start: &Start) -> Result<i64, Refusal> {
         let (topic, queue_id) = self.topic_and_queue_id(id);
-        // Begin at the broker's default offset for a new group, or at the request's start if that is earlier.
+        // `latest` is the start that the request asks for. The group begins there, or at the broker's default offset
+        // for a new group if that is earlier.
         let latest = match start {
             Start::Beginning => 0,
             Start::End => i64::MAX,

@@ -26,8 +26,8 @@ pub(super) enum Due {
     AfterPredecessors,
     /// When the group next receives from the topic with this hash.
     ///
-    /// The negative stored value also reads as a time in the past, so a consumer that receives directly from the retry
-    /// topic gets the message at once.
+    /// A consumer that receives directly from the retry topic gets the message at once, because the negative stored
+    /// value reads as a time in the past.
     Parked(TopicHash),
 }
 

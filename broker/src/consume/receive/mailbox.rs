@@ -21,8 +21,8 @@ use super::sdk_clients::SdkClients;
 use super::settlement::{DeliveryHandle, SettleJob};
 
 /// With a selective filter, finding a match can take longer than the request's poll time, which may be zero. So while
-/// messages are still unsearched, a request gets at least this long. This time and one more search round must fit into
-/// one second, because a proxy waits only that long beyond the poll time.
+/// messages are still unsearched, a request gets at least this long. This time plus one round of the worker must stay
+/// below one second, because a proxy waits only that long beyond the poll time.
 pub(super) const MIN_SEARCH_TIME: Duration = Duration::from_millis(600);
 
 pub(crate) enum Job {

@@ -83,7 +83,8 @@ impl RecentAnswers {
         }
     }
 
-    /// Whether no answer still waits for durability or at a proxy. The worker must keep running while any answer does.
+    /// Whether all answers are sent: none waits to become durable, or to be forwarded by a proxy. Until then the worker
+    /// must keep running.
     pub(super) fn are_all_sent(&self) -> bool {
         self.at_proxies.is_empty() && self.unconfirmed.is_empty()
     }

@@ -33,8 +33,8 @@ impl GroupWorker {
             let version = self.in_flight_versions();
             let mut steps = PlannedSteps::default();
             let mut finished = HashSet::new();
-            // This broker cannot write, for example because it is a slave. Its state may be out of date and make valid
-            // handles look stale, so refuse all requests without checking them.
+            // If this broker cannot write, as on a slave, refuse all requests without checking them. Its state may be
+            // out of date, and make valid handles look stale.
             if let Err(refusal) = self.service.log.writer().map(drop) {
                 break (Err(refusal), vec![Ok(SettleResult::default()); jobs.len()]);
             }

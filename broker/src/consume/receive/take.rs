@@ -29,8 +29,8 @@ pub(super) enum TakeOutcome {
 pub(super) struct Round {
     /// When the searches of this round must pause.
     pub(super) deadline: Instant,
-    /// Whether this round has already created the cursors of new queues. That checks every queue of the topic, and is
-    /// too costly to repeat for each request for a single queue.
+    /// Whether this round has already created the cursors of new queues. That step visits every queue of the topic, so
+    /// requests for a single queue do not repeat it.
     pub(super) queues_initialized: bool,
 }
 

@@ -422,8 +422,8 @@ impl GroupWorker {
         for waiter in
             self.remove_waiters(|waiter| Consumer::of(&waiter.request).holder_id() == consumer)
         {
-            // A proxy polls again after `POLLING_TIMEOUT`. Its client may have left through another proxy without its
-            // knowledge, so answer with a code that stops the polling.
+            // A proxy polls again after `POLLING_TIMEOUT`. It may not know that its client has left through another
+            // proxy, so answer with a code that stops the polling.
             let code = match waiter.request.sdk_client {
                 Some(_) => response::CONSUMER_NOT_ONLINE,
                 None => POLLING_TIMEOUT,

@@ -136,8 +136,8 @@ impl Search<'_> {
     ) {
         let worker = self.worker;
         let why = format!("it was not acknowledged in {} attempts", run.attempts);
-        // A retry brings along its earlier attempts (`reconsume_times`), which may already be at the limit. Require
-        // more attempts than those, so that it is delivered at least once more.
+        // A message from the retry topic carries its earlier attempts in `reconsume_times`, and may have reached the
+        // limit on arrival. It is still delivered at least once, because `run.attempts` must exceed that count.
         let is_exhausted = |message: &mut MessageView| {
             i64::from(run.attempts) > message.reconsume_times().into()
                 && worker.park_target(queue_ref, message).is_none()
