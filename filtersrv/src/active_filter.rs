@@ -104,8 +104,8 @@ impl ActiveFilter {
         &self.slot
     }
 
-    /// A module reuses the instance in `slot`, or gets a new one if that is missing or spent. `limit` overrides the
-    /// engine's time limit for a message.
+    /// Prepares the filter for a batch. A module reuses the instance in `slot`, unless that instance is missing or
+    /// spent. `limit` overrides the engine's time limit for a message.
     pub(crate) fn evaluator<'s>(
         &'s self,
         slot: &'s mut Option<Instance>,

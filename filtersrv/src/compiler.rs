@@ -111,7 +111,8 @@ impl Compiler {
             .take_cached(hash)
             .or_else(|| self.engine.find(&hash).map(Ok))
         {
-            // Cache a success again, as the most recently used. An error is reported only once.
+            // Put a compiled module back into the cache, as the most recently used. An error stays out, so it is
+            // reported only once.
             if compiled.is_ok() {
                 compilations.cache(hash, compiled.clone());
             }

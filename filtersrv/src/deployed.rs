@@ -32,8 +32,8 @@ const WRONG_PARAMETERS: &str = "it does not start with these parameters (-1 stan
 /// The longest wait for a compilation. The broker gives up after 12 s, which leaves 2 s for transferring a large module
 /// on a busy machine.
 const MAX_COMPILE_WAIT: Duration = Duration::from_secs(10);
-/// Loading a filter may take this multiple of `filterCompileWait`. The `mqadmin` of earlier releases would not try
-/// again after a timeout.
+/// Loading a filter may take this multiple of `filterCompileWait`. The wait is longer than for an upload, because the
+/// `mqadmin` of earlier releases does not try again after a timeout.
 const DEPLOY_WAIT_FACTOR: u32 = 3;
 
 #[derive(Default)]

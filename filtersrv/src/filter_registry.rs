@@ -233,7 +233,7 @@ impl FilterRegistry {
     }
 
     /// Chooses the filter for a pull: the one that this connection has uploaded. If it has uploaded none, the group's
-    /// latest filter is used, provided that no different one was uploaded recently.
+    /// latest filter is used, unless a different filter was also uploaded recently.
     pub(crate) fn choose(
         &mut self,
         connection: u64,

@@ -1,6 +1,5 @@
-//! Each pull is forwarded to the broker, the returned messages run through the consumer's filter, and the consumer gets
-//! those that the filter keeps. If the filter keeps none, the server pulls again. Each pull from the broker is a
-//! *round*.
+//! Serves a consumer's pull: forwards it to the broker, filters the returned messages, and answers with those that the
+//! filter keeps. If the filter keeps none, the server pulls again. Each pull from the broker is a *round*.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

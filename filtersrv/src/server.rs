@@ -174,8 +174,8 @@ impl State {
     fn register_local_redirect(&self, listening: SocketAddr) -> Arc<LocalServer> {
         let advertised = self.registration.address().to_owned();
         let ip = advertised.parse::<SocketAddr>().ok().map(|addr| addr.ip());
-        // Access rules may grant extra rights to connections from loopback. So with access control, the clients in this
-        // process connect to the advertised IP instead, if they can.
+        // Access rules may grant extra rights to connections from loopback. The clients in this process should not get
+        // those rights, so with access control they connect to the advertised IP, if they can.
         let acl_ip = ip.filter(|_| self.access.is_some());
         LocalServer::register(listening, acl_ip, move |address| address == advertised)
     }

@@ -16,7 +16,7 @@ pub const MARKER: &str = "minimq_filter_abi_1";
 pub const FILTER: &str = "filter";
 /// Exports of type `() -> ()` that initialise the runtime of the module's language. Go, Emscripten and C++ emit
 /// `_initialize` for a WASI reactor. The linker generates `__wasm_call_ctors`, which `_initialize` calls. The host
-/// calls only the first of the two that the module has, and does so before it calls any other export.
+/// calls only one of them, `_initialize` if the module has it, and does so before it calls any other export.
 pub const SET_UP: [&str; 2] = ["_initialize", "__wasm_call_ctors"];
 /// An optional export that is called once for each instance: `() -> i32`. If it returns a negative value, the instance
 /// is not used.

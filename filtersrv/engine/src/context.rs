@@ -12,7 +12,8 @@ pub struct FilterContext {
     pub topic: Arc<str>,
     /// Consumer group.
     pub group: Arc<str>,
-    /// The filter's name in the subscription. RocketMQ calls it a class name, because its filters are Java classes.
+    /// The filter's name in the subscription. RocketMQ calls it a class name, because RocketMQ's filters are Java
+    /// classes.
     pub class_name: Arc<str>,
 }
 

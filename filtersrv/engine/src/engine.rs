@@ -43,7 +43,7 @@ impl Engine {
             // too rarely to justify that.
             .memory_init_cow(false);
         // If the process has a limit on its address space (`ulimit -v`), reserve only the memory that is used. By
-        // default wasmtime reserves 4 GiB per instance, to avoid bounds checks, and that could exceed the limit.
+        // default wasmtime reserves 4 GiB per instance, to avoid bounds checks, which could exceed the limit.
         if rustix::process::getrlimit(rustix::process::Resource::As)
             .current
             .is_some()

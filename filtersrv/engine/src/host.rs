@@ -332,7 +332,7 @@ fn parameter<'h>(
     deployment.parameter(name).ok_or(abi::ABSENT)
 }
 
-/// Returns 0 or an ABI error code.
+/// Looks up a value, parses it as a number, and writes it to `out`. Returns 0 or an ABI error code.
 fn lookup_number<T: std::str::FromStr>(
     memory: &mut [u8],
     host: &mut Host,

@@ -201,7 +201,7 @@ impl<'i> Batch<'i> {
     }
 }
 
-/// Returns the exported function `filter`.
+/// Instantiates the module and runs its initialisers. Returns the exported function `filter`.
 fn initialise(compiled: &Filter, store: &mut Store<Host>) -> wasmtime::Result<TypedFunc<(), i32>> {
     let instance = compiled.instance_pre.instantiate(&mut *store)?;
     store.data_mut().memory = instance.get_memory(&mut *store, abi::MEMORY);

@@ -24,7 +24,7 @@ pub(crate) struct PropertyIndex {
 }
 
 impl PropertyIndex {
-    /// Called before each message.
+    /// Called after each message.
     pub(crate) fn reset(&mut self) {
         self.is_built = false;
         if self.spans.capacity() > MAX_RETAINED_CAPACITY {

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 /// Length of an epoch.
 pub(crate) const TICK: Duration = Duration::from_millis(1);
-/// After waking, the thread ticks at least this often before it parks again. Waking it for each of many short filter
-/// runs would cost more than these ticks.
+/// After waking, the thread ticks at least this many times before it parks again. Waking it for each of many short
+/// filter runs would cost more than these ticks.
 const MIN_TICKS_BEFORE_PARK: u32 = 16;
 
 #[derive(Debug)]

@@ -65,7 +65,8 @@ pub fn report_panics() {
 
 /// Gives the server the text of the error that the filter is about to return.
 pub(crate) fn report_error(text: &str) {
-    // A level of `log` instead of an import of its own, because a server refuses imports that it does not know.
+    // The text is passed through a special level of `log`. A separate import would make older servers refuse the
+    // module.
     const ERROR_TEXT: i32 = -2;
     // SAFETY: the text is a live slice.
     unsafe { host::log(ERROR_TEXT, text.as_ptr(), text.len()) }

@@ -43,8 +43,9 @@ impl<E: fmt::Display> DisplayResult for Returned<Result<bool, E>> {
     }
 }
 
-/// Stops the formatting, so that an error that quotes a large body does not use up the filter's time. It takes one
-/// character more than the server shows, so that the server marks the text as cut.
+/// Collects an error's text, and stops the formatting at the size limit. Otherwise an error that quotes a large body
+/// could use up the filter's time. It keeps one character more than the server shows, so that the server marks the text
+/// as cut.
 struct BoundedText(String);
 
 impl Write for BoundedText {

@@ -124,7 +124,7 @@ impl Error {
         }
     }
 
-    /// Needs no formatting code, which would make every module larger.
+    /// The error as a fixed text. That needs no formatting code, which would make every module larger.
     fn summary(self) -> &'static str {
         match self {
             Self::Absent => "no such property or parameter",
@@ -147,7 +147,8 @@ impl fmt::Display for Error {
 
 impl core::error::Error for Error {}
 
-/// A result of a filter function that has a number. [`filter`] also accepts a `Result` with any `Display` error.
+/// A filter function's result that converts to a return code of the ABI. [`filter`] also accepts a `Result` with any
+/// `Display` error.
 pub trait Verdict {
     /// The number that the ABI defines: 1 keeps the message, 0 drops it, a negative one is an error.
     fn answer(self) -> i32;

@@ -73,7 +73,7 @@ impl Message {
     /// 4 stored ms, 5 flag, 6 sys flag, 7 reconsume times, 10 body CRC, 11 prepared offset, 12 record size).
     ///
     /// # Panics
-    /// If `which` is none of these.
+    /// If `which` is greater than 12.
     #[must_use]
     pub fn with_number(mut self, which: usize, value: i64) -> Self {
         self.numbers[which] = value;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use minimq_protocol::internal::catalog::map::{Follower, Progress, Reason, Refusal, Version};
 use tokio::time::Instant;
 
-/// With more sets in a cluster, the longest silent set's report is dropped.
+/// If a cluster has more sets than this, the oldest report is dropped.
 pub(super) const MAX_SETS: usize = 1024;
 /// Limits on `Progress::pending`, the lines of text in which a set tells operators what it could not apply.
 const MAX_PENDING_LINES: usize = 8;

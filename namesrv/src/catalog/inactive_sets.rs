@@ -1,5 +1,5 @@
-//! Finds the inactive sets in a catalog. The name server keeps producers away from such a set, even if the set still
-//! registers writable queues.
+//! Finds the inactive broker sets in a catalog, such as draining or retired ones. The name server keeps producers away
+//! from such a set, even if the set still registers writable queues.
 //!
 //! Name servers of different releases may decode a value differently. Their copies of the catalog still cannot diverge,
 //! since decoded values are used only in answers and never change the replicated state.

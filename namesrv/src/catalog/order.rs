@@ -75,7 +75,7 @@ impl Catalogs {
                 entry: catalog.setting(topic)?,
             })
         });
-        // `false` sorts first.
+        // `false` sorts first, so an entry with an order configuration wins.
         all.min_by_key(|listed| listed.entry.order.is_none())
     }
 

@@ -8,7 +8,7 @@ use minimq_protocol::internal::catalog::map::{
 
 use super::state::{Catalog, CatalogCommand, Catalogs, Change, Stored, Writes};
 
-/// Catalogs are limited because some answers list all their clusters in one header field.
+/// The number is limited because some answers list every cluster with a catalog in one header field.
 pub(super) const MAX_CATALOGS: usize = 64;
 const MAX_NAME_BYTES: usize = 255;
 /// The highest revision at which a new catalog may start, so that later revisions cannot overflow.

@@ -167,7 +167,8 @@ impl CatalogServer {
         Ok(body)
     }
 
-    /// First waits up to `query.wait_ms` for `query.sets` to apply the current version.
+    /// Reports the catalog's size and the progress of each set. First waits up to `query.wait_ms` for `query.sets` to
+    /// apply the current version.
     async fn status(
         &self,
         log: &impl CommandLog,
@@ -236,8 +237,8 @@ impl CatalogServer {
         Ok(version)
     }
 
-    /// Returns the catalogs' change counter ([`Catalogs::sequence`]) after the change, or `None` if no catalog can
-    /// store the configuration now.
+    /// Changes a topic's order configuration. Returns the catalogs' change counter ([`Catalogs::sequence`]) after the
+    /// change, or `None` if no catalog can store the configuration now.
     pub(crate) async fn change_order(
         &self,
         log: &impl CommandLog,

@@ -16,7 +16,7 @@ pub(super) const MAX_HISTORY: usize = 256;
 
 pub(super) type Key = Arc<str>;
 
-/// A clone is cheap.
+/// The catalogs of all clusters. A clone is cheap.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Catalogs {
     /// Counts the commands that were applied.
@@ -99,7 +99,7 @@ pub(super) enum Change {
     PublishDraft,
 }
 
-/// A command had no effect, because another one was applied between its validation and its turn.
+/// A command had no effect, because another one was applied after it had been validated.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 #[error("another change of the catalog came first; repeat this one")]
 pub(crate) struct Overtaken;
