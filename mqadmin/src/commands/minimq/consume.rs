@@ -322,8 +322,8 @@ async fn consume_as_group(
     let failing = Vec::from_iter(failing.map(|(queue, error)| {
         format!("queue {} of {}: {error}", queue.queue_id, queue.broker_name)
     }));
-    // The consumer retries refusals without returning them from `poll`, so a forbidden topic or a fenced site would
-    // look empty. If nothing was written, look for such an error in the consumer's status.
+    // The consumer retries a refused pull, and `poll` returns no error for it, so a forbidden topic or a fenced site
+    // would look empty. If nothing was written, look for such an error in the consumer's status.
     let mut errors = consumer
         .status()
         .problems

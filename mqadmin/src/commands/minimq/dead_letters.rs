@@ -259,7 +259,8 @@ pub(crate) async fn replay_or_discard(
         DeadLetterAction::Replay => format!("Dead letters sent to group {group} again: {count}"),
         DeadLetterAction::Discard => format!("Dead letters of group {group} discarded: {count}"),
     };
-    // Replayed messages wait if the group has no member online. A failing query for its connections shows that.
+    // Replayed messages wait if the group has no member online. The query for the group's connections fails in that
+    // case.
     let is_waiting = handling == DeadLetterAction::Replay
         && count > 0
         && cx.admin.consumer_connections(group, None).await.is_err();

@@ -201,8 +201,8 @@ fn on_error(text: &str) -> Result<&'static str, WrongValue> {
 
 /// Waits until the change has spread through the catalog, if there is one, and reports it.
 ///
-/// The report lists the brokers that have the change, not only those that missed it. The name servers forget a broker
-/// that has been down for long, so only the operator can notice that the list lacks it.
+/// The report lists the brokers that have the change, not only those that missed it. A broker that has been down for
+/// long is in neither list, because the name servers have forgotten it. Only the operator can notice that it is absent.
 async fn wait_and_report_change(
     cx: &Context,
     mut change: FilterChange,

@@ -1,7 +1,7 @@
 //! `filterList` and `filterPush`, which talk directly to filter servers.
 //!
-//! A consumer or `filterPush` uploads a filter directly to a filter server. Deployed filters reach the filter server
-//! through the brokers.
+//! A consumer or `filterPush` *uploads* a filter directly to a filter server. A deployed filter, in contrast, reaches
+//! the server through the brokers.
 
 use clap::Args;
 use minimq_client::admin::ClusterFilters;

@@ -47,7 +47,7 @@ struct ImportMetadataArgs {
     target: Target,
 }
 
-/// The file's topics and groups without the system ones, and warnings about content that is not imported.
+/// The file's topics and groups, except the system's own. The warnings name content that is not imported.
 struct Metadata {
     topics: Vec<FullTopic>,
     groups: Vec<FullGroup>,
@@ -184,8 +184,8 @@ fn share_queues(topics: &mut [FullTopic], groups: &mut [FullGroup], set_count: u
     }
 }
 
-/// Sends all topics and then all groups to one master. A refused entry does not stop the others, and gets a line in the
-/// result.
+/// Sends all topics and then all groups to one master. Returns an error line for each refused entry. A refusal does not
+/// stop the import.
 async fn import_at(
     cx: &Context,
     addr: &str,

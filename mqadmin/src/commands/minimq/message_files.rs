@@ -109,7 +109,8 @@ impl Lines {
                 )));
             }
             line.pop_if(|last| *last == b'\r');
-            // The text has carriage returns instead of line feeds, as some spreadsheets on Macs write them.
+            // A first and only line with carriage returns means that they end the lines, as in some spreadsheet exports
+            // on Macs. Split the text there, and start again.
             if !has_newline && self.number == 1 && line.contains(&b'\r') {
                 let lines = line.split(|byte| *byte == b'\r').collect::<Vec<_>>();
                 self.input = Box::new(Cursor::new(lines.join(&b'\n')));

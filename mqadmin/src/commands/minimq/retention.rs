@@ -363,9 +363,9 @@ async fn verify(cx: &Context, args: &ArchivesArgs) -> Outcome {
     Ok(report.with_json(json.into()).with_failures(failures))
 }
 
-/// Makes the broker the owner of its archive, as is needed after a restore. The answer counts archive segments: those
-/// `added`, those that no longer exist (`dropped`), and those that the former owner wrote later, which are left out
-/// (`abandoned`).
+/// Makes the broker the owner of its archive, as is needed after a restore. The answer has three counts of segments.
+/// `added` ones are now in use, `dropped` ones no longer exist, and `abandoned` ones were written later by the former
+/// owner and are left out.
 async fn adopt(cx: &Context, args: &MasterArgs) -> Outcome {
     let addr = cx.broker_addr(&args.broker).await?;
     let adopted = cx.admin.adopt_archive(&addr).await?;

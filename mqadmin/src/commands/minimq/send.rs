@@ -181,9 +181,9 @@ fn parse_properties(envelope: &Envelope) -> Result<Vec<(String, String)>, Failur
     Ok(properties)
 }
 
-/// Rejects a delay level that no broker has, since a broker would silently use its highest level instead. The default
-/// levels are accepted unchecked, because the check reads the brokers' settings, and a producer's account may lack that
-/// right.
+/// Rejects a delay level that no broker has, since a broker would silently use its highest level instead. The check
+/// reads the brokers' settings, which a producer's account may not be allowed to do. So the default levels are accepted
+/// unchecked.
 async fn check_delay_level(cx: &Context, level: i32) -> Result<(), Failure> {
     if level <= DEFAULT_DELAY_LEVELS {
         return Ok(());

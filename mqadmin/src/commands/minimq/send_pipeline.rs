@@ -21,8 +21,8 @@ pub(crate) struct MessageOrigin {
 }
 
 impl MessageOrigin {
-    /// Chooses the target queue: the one with the same broker and id if it exists, otherwise one picked by a hash of
-    /// that broker and id. `None` if the source queue is unknown.
+    /// Chooses the queue to send to: the one with the source queue's broker and id. If the topic has no such queue, a
+    /// hash of that broker and id picks one. `None` if the source queue is unknown.
     fn target_queue<'q>(&self, queues: &'q [MessageQueue]) -> Option<&'q MessageQueue> {
         let (broker, id) = (self.broker.as_deref().unwrap_or_default(), self.queue_id?);
         let same = queues

@@ -155,7 +155,7 @@ fn verify(store: &Store) -> Outcome {
         .chain(listed_other_findings())
         .collect();
     // Some findings are normal after a crash, or in a copy of a running store, and a broker repairs them at startup.
-    // `damage` returns the others, which are real damage: a list of limited length, and their total number.
+    // `damage` returns only the findings that are real damage, as a list of limited length and a total count.
     let (damage, damage_total) = report.findings.damage();
     let damage: Vec<String> = damage
         .iter()
@@ -208,8 +208,8 @@ fn verify(store: &Store) -> Outcome {
     if more > 0 {
         out = out.line(format!("and {more} more"));
     }
-    // Damage in the journal can keep a broker from starting. A damaged range may be a journal record. If the journal
-    // check has found no gap even so, say that a start is safe.
+    // Damage in the journal can keep a broker from starting, and a damaged range may have been a journal record. If the
+    // journal check has found nothing missing, tell the user that a start is safe.
     let may_affect_journal = report.log.damaged.iter().any(|range| {
         let record = range.record.as_ref();
         record.is_none_or(|record| record.topic == JOURNAL_TOPIC)

@@ -53,7 +53,7 @@ struct TailArgs {
 }
 
 /// Whether retrying cannot help, as with a syntax error in the expression. A refusal that is due to the broker's own
-/// state, such as a role change, has a `refusal_kind`. So a refusal without a kind is due to the request.
+/// state, such as a role change, has a `refusal_kind`. A refusal without a kind means that the request itself is wrong.
 fn is_permanent(error: &Error) -> bool {
     matches!(error, Error::Refused { .. }) && error.refusal_kind().is_none()
 }

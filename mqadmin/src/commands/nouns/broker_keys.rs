@@ -1,6 +1,6 @@
 //! Shows and changes the configuration keys of brokers, for `broker describe`, `broker alter` and `cluster alter`. A
-//! change is either local, stored by each broker on its own disk, or goes into the catalog. Brokers that are added
-//! later get it only from the catalog.
+//! change is either local, stored by each broker on its own disk, or goes into the catalog. Only a change in the
+//! catalog reaches brokers that are added later.
 
 use std::collections::BTreeMap;
 
@@ -218,8 +218,7 @@ async fn alter_locally(cx: &Context, target: &Target, settings: &[Setting]) -> O
         update_config(cx, &args).await
     });
     let mut report = report.await?;
-    // Point out each changed key whose value will be overridden at the broker's next start by another source of
-    // settings.
+    // Warn if a broker's next start will undo the change, because another source of settings overrides the key.
     for (addr, answer) in brokers.iter().zip(
         cx.map_concurrently(&brokers, |addr| key_origins(&cx.admin, addr))
             .await,

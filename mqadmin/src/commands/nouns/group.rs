@@ -232,8 +232,8 @@ async fn describe(cx: &Context, DescribeArgs { group, cluster }: &DescribeArgs) 
         .masters_or_all(cx)
         .await?;
     let attached = attachments_of(cx, group).await;
-    // A filter can be attached to a group that does not exist, and a terminal shows that filter. Scripts use the exit
-    // status to test whether a group exists, so for them `required_settings` fails.
+    // A filter can be attached to a group that does not exist. A terminal then shows the filter. For scripts the
+    // command fails, because they use its exit status to test whether a group exists.
     let has_filter = attached.as_ref().is_ok_and(|filters| !filters.is_empty());
     let found = if has_filter && dialect::is_plain_mode() {
         Kind::Group.settings(cx, group, &masters).await?
@@ -383,7 +383,8 @@ async fn create_if_missing(
     Ok(())
 }
 
-/// Omits the change in lag if the group's earlier offsets are not known.
+/// The line that tells where the group was moved. It includes the change in lag if the group's earlier offsets are
+/// known.
 fn seek_summary(
     args: &SeekArgs,
     topic: &str,

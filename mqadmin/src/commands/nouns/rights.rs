@@ -206,13 +206,13 @@ impl RightArgs {
         Ok(())
     }
 
-    /// A warning for each action that the user may still take, because of a broader policy entry or the user's type.
+    /// A warning for each revoked action that is still allowed, because of a broader policy entry or the user's type.
     async fn still_allowed_warnings(&self, cx: &Context, addr: &str) -> Vec<String> {
         let mut warnings = Vec::new();
         for resource in self.resources() {
             for action in &self.actions {
-                // Skip the warning if the check fails: brokers cannot check a resource pattern, and not every account
-                // may ask.
+                // Skip the warning if the check fails: brokers cannot check a resource pattern, and our account may
+                // lack the right to request the check.
                 if let Ok(verdict) = cx
                     .admin
                     .check_access(addr, &self.user, action, resource, None)

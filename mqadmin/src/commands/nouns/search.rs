@@ -72,7 +72,7 @@ async fn search(cx: &Context, args: &SearchArgs) -> Outcome {
     };
     cx.record_unreached_sets_of_topic(topic).await?;
     // Two kinds of lookup exist. `search.run` finds messages at any *location* (a queue, a timer, a retry and so on),
-    // but not all brokers support it. `search_queues` finds only those in the topic's queues. The cases are:
+    // but not all brokers support it. `search_queues` looks only in the topic's queues. The cases are:
     // - A search by key on a terminal shows the result of `search.run`.
     // - Any other search shows the result of `search_queues`, with the locations added.
     // - If `search.run` is unavailable, only the queues are searched.

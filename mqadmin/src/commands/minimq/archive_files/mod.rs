@@ -102,7 +102,7 @@ fn time_cell(ms: Option<i64>) -> Cell {
 
 async fn export(cx: &Context, args: &ArchiveExportArgs) -> Outcome {
     let range = args.period.validated_range()?;
-    // A negative end is the sentinel for "latest", so it sets no upper limit.
+    // A negative end stands for "latest", so it sets no upper limit.
     let period = range.begin_ms.unwrap_or(i64::MIN)
         ..range.end_ms.filter(|end| *end >= 0).unwrap_or(i64::MAX);
     let destination = match args.file.as_deref() {

@@ -48,7 +48,7 @@ pub(super) struct Archive<'a> {
 }
 
 impl<'a> Archive<'a> {
-    /// Fails if the archive has no segments, the objects that hold messages.
+    /// Lists the archive's segments, the objects that hold messages. Fails if there are none.
     pub(super) async fn open(location: &str, topic: Option<&'a str>) -> Result<Self, Failure> {
         let storage =
             Storage::open_for(location, Purpose::Export).map_err(Failure::from_storage_error)?;

@@ -69,7 +69,7 @@ impl BackupStorage {
     }
 
     async fn has_manifest(&self) -> Result<bool, Failure> {
-        // Only existence matters: accepting only the length 0 avoids reading the content.
+        // Only the file's existence matters. Accept only the length 0, so that its content is not read.
         match self.storage.find(manifest::FILE_NAME, 0..=0).await {
             Ok(found) => Ok(!matches!(found, ObjectLookup::Missing)),
             // The S3 account may have access to only one of the two paths that `open` tries.

@@ -178,7 +178,7 @@ impl Manifest {
         }
     }
 
-    /// Whether `backup` can have written these offsets and sizes. All other methods assume that they are valid.
+    /// Whether `backup` could have written these offsets and sizes. All other methods assume that they are valid.
     pub(super) fn is_valid(&self) -> bool {
         let size = self.file_size;
         // A part is not empty, fits into one read request, and does not cross the end of a commit log file.

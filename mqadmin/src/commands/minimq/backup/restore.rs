@@ -211,7 +211,7 @@ pub(super) fn remove_unfinished(root: &Path) {
     }
 }
 
-/// Returns the end offset of the log.
+/// Builds the store in `root`, and returns the end offset of its log.
 async fn write_store(
     storage: &BackupStorage,
     manifest: &Manifest,

@@ -216,7 +216,7 @@ impl Copier<'_> {
         })
     }
 
-    /// Returns the number of newly stored bytes.
+    /// Copies `ranges`, and returns the number of newly stored bytes.
     async fn copy_all(
         &self,
         ranges: &[Range<i64>],
@@ -228,8 +228,8 @@ impl Copier<'_> {
             let mut copied = 0;
             for gap in ranges.chunk_by(|previous, next| previous.end == next.start) {
                 let (from, to) = (gap[0].start, gap[gap.len() - 1].end);
-                // Parts may begin inside a record. Only the start of a log file and the end of a run are known record
-                // boundaries.
+                // Parts may begin inside a record. Only the start of a log file and the `log_end` of an earlier run are
+                // known record boundaries.
                 let is_at_record = from % self.log_info.file_size == 0
                     || runs.iter().any(|run| run.log_end == from);
                 let position = if is_at_record {

@@ -61,7 +61,8 @@ fn common_settings(
     common
 }
 
-/// Builds the entry of a topic or group from its non-default settings. Lists its sets, unless it exists at all of them.
+/// Builds the entry of a topic or group from its non-default settings. If some set lacks the topic or group, the entry
+/// lists the sets that have it.
 fn entry(
     settings: Settings,
     defaults: &Settings,

@@ -263,8 +263,9 @@ impl Planner<'_> {
         desired
     }
 
-    /// Chooses the version number for the module with this hash. Reuses the module's highest number, skipping any
-    /// number that some set uses for a different module. If none is left, returns the next unused number.
+    /// Chooses the version number for the module with this hash: the highest number under which it is already deployed.
+    /// A number does not count if some set uses it for a different module. If no number counts, returns the next unused
+    /// one.
     fn version_number_for(&self, name: &str, hash: &str) -> i32 {
         let all = self
             .sets

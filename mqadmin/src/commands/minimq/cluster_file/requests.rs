@@ -64,8 +64,8 @@ impl<'c> Step<'c> {
     }
 }
 
-/// Turns the changes of broker sets into lists of steps, each to be sent in order. The key is a master's address. With
-/// a catalog, all steps are in the default proposer's list, although a topic's step may go to another master
+/// Groups the changes of broker sets into lists of steps, keyed by a master's address. Each list is sent in order. With
+/// a catalog, all steps are in the proposer's list, although a topic's step may be sent to another master
 /// (`Step::addr`).
 fn steps_by_master(plan: &Plan) -> BTreeMap<&str, Vec<Step<'_>>> {
     let mut by_master = BTreeMap::<&str, Vec<Step<'_>>>::new();

@@ -148,7 +148,7 @@ pub(super) async fn read(
         .catalog(cx)
         .await?;
     if let Some(catalog) = &catalog {
-        // Keep the sets that have joined the catalog, and so have a state, and were not retired.
+        // Keep the sets that have joined the catalog and are not retired. Only a set that has joined has a `state`.
         masters.retain(|master| {
             catalog
                 .sets

@@ -42,7 +42,7 @@ pub(super) async fn plan(
     let mut is_resized = false;
     let mut write_queues = WriteQueues::new();
     let catalog = state.catalog.as_ref().filter(|_| has_placements(name));
-    // The risk check identifies a set by its name with a catalog, and by its master's address without one.
+    // With a catalog, the risk check identifies a set by its name. Without one, it uses the master's address.
     let id_of = |set: &SetState| match catalog {
         Some(_) => set.master.broker_name.clone(),
         None => set.master.addr.clone(),

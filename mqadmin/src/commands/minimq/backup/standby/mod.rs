@@ -87,7 +87,8 @@ pub(crate) async fn follow(cx: &Context, args: &FollowArgs) -> Outcome {
     let folder = StandbyFolder::at(&args.dir);
     let mut follower = Follower::new(&folder, args.set.as_deref())?;
     let mut cx = cx.clone();
-    // Until the source has answered once, a failure is more likely a mistake than an outage.
+    // Until the source has answered once, a failure is more likely the user's mistake than an outage, so it ends the
+    // command.
     let is_new = folder.read()?.is_none();
     let (mut printed, mut has_reported) = (String::new(), false);
     let mut failure_printed = None::<Instant>;
@@ -95,8 +96,8 @@ pub(crate) async fn follow(cx: &Context, args: &FollowArgs) -> Outcome {
         let next_round = Instant::now() + ROUND_INTERVAL;
         let round = async {
             let range = follower.round(&cx).await?;
-            // Once `has_standby` is set, the master watches how old the copy is. It learns the copy's time only from
-            // the second round's request, so set the flag no earlier.
+            // Once `has_standby` is set in the catalog, the master watches the age of the copy. The master first learns
+            // that age from the second round's request, so do not set the flag in the first round.
             if std::mem::replace(&mut has_reported, true) && !range.has_standby {
                 set_has_standby(&cx, &range.cluster, &range.set, true).await?;
             }

@@ -229,8 +229,8 @@ impl<'f> Follower<'f> {
                 .fail_if_repairable(&checker.damaged_ranges()[known_damage..])
                 .await?;
             open.log.write(offset, &bytes).map_err(store_failure)?;
-            // Do not save at the end of a file. That is padding, in which `find_mismatch` could not tell two logs
-            // apart.
+            // Do not save when the copy ends at the end of a log file. Its last bytes are then padding, by which
+            // `find_mismatch` could not tell two logs apart.
             let checked = checker.checked_end();
             if last_progress.elapsed() >= PROGRESS_INTERVAL && checked % file_size != 0 {
                 self.save(open, checked)?;
@@ -254,7 +254,8 @@ impl<'f> Follower<'f> {
     }
 }
 
-/// Returns the range of the source's log, and its compressed queue list, which is empty if the copy needs no new one.
+/// Returns the range of the source's log, and the source's compressed queue list. The list is empty if the copy's own
+/// is up to date.
 async fn ask_for_range(
     source: &Source<'_>,
     open: Option<&OpenCopy>,

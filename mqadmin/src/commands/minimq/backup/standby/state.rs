@@ -31,7 +31,7 @@ pub(super) struct State {
     pub(super) first: i64,
     /// The end offset of the copied log, always at a record boundary.
     pub(super) end: i64,
-    /// The checksum of the queue list that was current when the log began at `first`.
+    /// The checksum of the source's queue list from the time when its log began at the offset `first`.
     pub(super) start_list: u32,
     /// The checksum of the newest queue list, which has the deletions of topics.
     pub(super) newest_list: u32,
