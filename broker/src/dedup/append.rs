@@ -161,8 +161,8 @@ impl Dedup {
     }
 
     /// Fails if this broker may no longer be the master. An append makes this check itself, but a duplicate is
-    /// acknowledged without an append. A full disk is no error here, since a duplicate needs no space; that is why this
-    /// uses the laxer check for metadata writes (`check_journal`).
+    /// acknowledged without an append. A duplicate needs no disk space, so this uses `check_journal`, which also passes
+    /// on a full disk.
     pub(super) fn check_is_master(&self) -> Result<(), Refusal> {
         self.log.check_changes_allowed()?;
         let gate = self.store.log_store().gate();

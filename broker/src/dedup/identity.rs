@@ -65,9 +65,8 @@ pub(crate) fn needs_batch_index(shared: Properties<'_>, body: &[u8]) -> bool {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Identity<'m> {
     pub(super) topic: &'m str,
-    /// True for a half message and for its committed copy. Such a message is never a duplicate of a plain one: a
-    /// duplicate is answered with the original's offsets, and a transaction can only be ended with those of a half
-    /// message.
+    /// True for a half message and for its committed copy. Such a message is never a duplicate of a plain one. Its
+    /// sender would be answered with the plain message's offsets, and could not end the transaction with them.
     pub(super) is_transactional: bool,
     id: &'m [u8],
     batch_index: &'m [u8],

@@ -32,7 +32,7 @@ impl Dedup {
             .collect();
         drop(windows);
         // The records after the dispatcher's position are in no consume queue yet, so scan them directly in the log.
-        // They include those that the slaves have not confirmed, which producers are the most likely to send again.
+        // The slaves have not confirmed some of them, and producers are especially likely to send those again.
         let end_offset = self.store.dispatcher().position().get().min(indexed_end);
         let scanned = self.scan(end_offset..indexed_end, |identity, record| {
             if topics.contains(identity.topic) {

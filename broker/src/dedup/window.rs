@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 
-/// Bytes for each unit of capacity: an entry and a bucket.
+/// The bytes of one *slot*, the unit of a window's capacity. A slot is one entry and one bucket.
 pub(super) const SLOT_BYTES: usize = size_of::<Entry>() + size_of::<u32>();
 
 #[derive(Clone, Copy, Debug)]

@@ -56,7 +56,7 @@ pub(crate) struct Plan<'c> {
     pub(crate) topic: Cow<'c, str>,
     pub(crate) queue_id: i32,
     pub(crate) sys_flag: i32,
-    /// The range of the rewritten properties in the scratch buffer.
+    /// The range of the rewritten properties in `scratch`, a buffer that the sends of one read share.
     pub(crate) properties: Range<usize>,
     /// Whether each message of the batch gets its own copy of the shared properties, extended by its index in the batch
     /// for deduplication. The copies are consecutive in the scratch buffer and of equal length; `properties` is the
@@ -663,9 +663,9 @@ impl Planner<'_> {
     }
 }
 
-/// Selects which of the batch's own properties are added to each of its messages. RocketMQ 5.x clients give a batch its
-/// own id, keys and tag, which must not replace those of the messages. So any property that a message has itself is
-/// left out, except for instructions to the broker.
+/// Selects which of the batch's properties are added to each of its messages. RocketMQ 5.x clients give a batch its own
+/// id, keys and tag, which must not replace those of the messages. So any property that a message has itself is left
+/// out, except for instructions to the broker.
 fn shared_properties<'t>(text: &'t str, body: &[u8]) -> Cow<'t, str> {
     let batch_properties = Properties::new(text);
     let is_for_broker = |name: &str| [property::WAIT, property::DELAY].contains(&name);

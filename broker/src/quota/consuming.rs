@@ -11,7 +11,8 @@ use tokio::time::Instant;
 use super::meter::{Exceeded, Meter, check_all};
 use super::{Owner, QuotaKind, Quotas};
 
-/// A grant is at most the per-second limit divided by this number, so that queues and consumers share the quota fairly.
+/// A grant has at most `limit per second / GRANTS_PER_SECOND` messages, so that queues and consumers share the quota
+/// fairly.
 const GRANTS_PER_SECOND: i64 = 10;
 /// The maximum random delay added before a throttled request retries, so that all waiting requests have the same
 /// chance. A bucket takes longer than this to fill up, so the delay wastes no tokens.

@@ -16,8 +16,8 @@ use crate::base::{Mutex, Refusal};
 use super::log_bytes::MEASURE_INTERVAL;
 use super::{Owner, QuotaKind};
 
-/// The bucket holds as many tokens as the limit allows in this time. A burst can therefore exceed the limit by 2.5 %,
-/// averaged over ten seconds.
+/// The bucket holds the tokens that accrue in this time. Over ten seconds, a burst can therefore exceed the limit by
+/// 2.5 %.
 const BURST: Duration = Duration::from_millis(250);
 /// The reported rate is the average over this many complete seconds.
 const RATE_SECONDS: usize = 5;

@@ -19,12 +19,13 @@ use crate::services::Broker;
 use super::{access, offsets};
 
 /// How long a request waits for the broker to catch up. A connection is not read while its requests wait, so the next
-/// request can be delayed by twice this time. That must stay below 1 s, the extra time that the gRPC proxy allows for
-/// the answer to a receive (POP) request.
+/// request can be delayed by twice this time. That delay must stay below 1 s, because the gRPC proxy waits only that
+/// long beyond the poll time of a receive.
 pub(super) const CATCH_UP_WAIT: Duration = Duration::from_millis(400);
 
-/// Whether a request is served without waiting: master and slaves need the request in order to catch up, or an operator
-/// needs it for diagnosis. Being an admin is no exemption, since the catalog may have deleted that user.
+/// Whether a request is served without waiting. Exempt are the requests that master and slaves need in order to catch
+/// up, and those that an operator needs for diagnosis. Being an admin is no exemption, since the catalog may have
+/// deleted that user.
 pub(super) fn is_exempt(broker: &Broker, command: &Command) -> bool {
     let broker_account = broker.account.as_ref().map(|account| account.access_key());
     // A master and its slaves recognise each other by signing with the same account.
@@ -35,8 +36,8 @@ pub(super) fn is_exempt(broker: &Broker, command: &Command) -> bool {
 }
 
 pub(super) fn is_admitted_after_wait(broker: &Broker, source: Source, command: &Command) -> bool {
-    // Recognise the requests of producers and consumers by their code. Their rights would not do, because without
-    // access control everybody is an admin.
+    // Recognise the requests of producers and consumers by their code. Their rights do not identify them, because
+    // without access control everybody is an admin.
     let is_traffic = Trait::Traffic.applies_to(command.code);
     match broker.log.catch_up.state().phase {
         // `Stale`: the broker serves with an unverified copy of the catalog.

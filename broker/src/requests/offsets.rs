@@ -83,8 +83,8 @@ fn query_without_offset(broker: &Arc<Broker>, request: &Command) -> Handled {
     } else if header.set_zero_if_not_found != Some(false)
         && let Some(default) = broker.positions.default_offset(queue)
     {
-        // A pull of another queue may have stored the group's start meanwhile. `default_offset` has then mistaken this
-        // queue for one that was added later, so prefer the stored offset.
+        // Meanwhile, a pull of another queue may have stored the group's start offsets for all queues. `default_offset`
+        // then mistakes this queue for a newly added one, and returns its beginning. So prefer the stored offset.
         let stored = (broker.positions).committed(queue.group, queue.topic, queue.queue_id);
         let offset = stored.filter(|offset| *offset >= 0).unwrap_or(default);
         return Ok(success(request).with_header(&QueryConsumerOffsetResponse { offset }));

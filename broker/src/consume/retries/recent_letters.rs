@@ -32,7 +32,7 @@ use super::Retries;
 use super::dead_letters::is_unhandled;
 
 const MAX_CACHED_LETTERS: usize = 1024;
-/// Maximum bytes of letters that are read to rebuild a group's cache after a start or a failover.
+/// The most bytes that are read to rebuild a group's cache after a start or a failover.
 const MAX_REBUILD_BYTES: usize = 32 << 20;
 
 /// The latest letters of each dead-letter topic. Entries are only hints: a match is verified against the commit log.
@@ -195,7 +195,8 @@ impl Retries {
             id_hash: id_hash(properties),
             log_range: stored.physical_offset.get()..end,
         });
-        // Advance only if no other letter was stored in between. Otherwise `catch_up` must still read that one.
+        // Advance only if no other letter was stored in between. Otherwise `catch_up` must still read that other
+        // letter.
         recent.next_queue_offset +=
             i64::from(stored.queue_offset.get() == recent.next_queue_offset);
         Ok(end)

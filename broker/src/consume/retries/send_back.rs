@@ -95,8 +95,8 @@ impl Retries {
             .metadata
             .group_or_create(group)
             .ok_or_else(|| self.metadata.group_missing(group))?;
-        // A read-only broker refuses a consumer's request, and the consumer then sends its copy to another broker.
-        // Replays and the broker's own dead letters have no such fallback, so they are stored anyway.
+        // A read-only broker refuses a consumer's request, and the consumer then sends a copy of the message to another
+        // broker. Replays and the broker's own dead letters have no such fallback, so they are stored anyway.
         if !perm::is_writable(self.config.get().broker.broker_permission)
             && matches!(attempts, Attempts::OneMore)
         {

@@ -1,6 +1,6 @@
 //! Authorises requests that refer to messages by log offset, id or receipt handle, by looking up the messages' real
-//! topics. This cannot be left to the handlers: a former master forwards requests to the new master under its own
-//! signature, so the client's rights must be checked before the forwarding.
+//! topics. This cannot be left to the handlers. A former master forwards requests to the new master under its own
+//! signature, so it must check the client's rights first.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! The handlers with which `mqadmin backup` and a standby copy the commit log and the users. A *standby* is a copy at a
-//! second site, kept up to date continuously. A backup must include a snapshot, so that the tables can be restored.
+//! The handlers with which `mqadmin backup` and a standby copy the commit log and the users. A backup must include a
+//! snapshot, so that the tables can be restored.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -83,7 +83,7 @@ pub(crate) fn begin(broker: &Arc<Broker>, request: &Command) -> Handled {
     };
     let mut answer = success(request).with_header(&header);
     // Only flag an unconfirmed end, and do not refuse. The last surviving member of a set never learns that its last
-    // records were confirmed. Their producers may have been acknowledged all the same, so the backup must include those
+    // records were confirmed. Their producers may still have got an acknowledgement, so the backup must include those
     // records.
     if !range.is_confirmed && broker.role.uses_elections() {
         answer.ext.push(UNCONFIRMED_FIELD, "true");

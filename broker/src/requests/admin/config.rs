@@ -1,8 +1,8 @@
 //! Admin requests that read the broker's configuration and change it at run time (`AdminBrokerProcessor` of RocketMQ
 //! 4.9.8).
 //!
-//! Unlike in RocketMQ, only keys that take effect at once may be changed, an unknown key or invalid value is refused
-//! with an error that names it, and the configuration file keeps its comments and order.
+//! Unlike in RocketMQ, only keys that take effect at once may be changed. An unknown key or invalid value is refused
+//! with an error that names it. The configuration file keeps its comments and order.
 
 use std::sync::Arc;
 

@@ -203,8 +203,7 @@ pub(crate) fn topic_stats(broker: &Arc<Broker>, request: &Command) -> Handled {
 }
 
 /// Returns, for each queue, the lowest offset of all groups except the excluded ones. Offsets before the queue's start
-/// are ignored. As in RocketMQ, an offset is replaced by `i64::MAX` if it is higher than the offset of the compared
-/// group.
+/// are ignored. As in RocketMQ, an offset is replaced by `i64::MAX` if it is higher than the offset of `compare_group`.
 pub(crate) fn correction_offsets(
     broker: &Arc<Broker>,
     request: &Command,

@@ -45,8 +45,8 @@ pub(super) fn wrap_forwarded(request: &Command, source: Source, signing: Signing
     // Never pass on values that the client itself has put into these fields.
     forwarded.ext.remove(CLIENT_ADDRESS_FIELD);
     forwarded.ext.remove(CLIENT_GATEWAY_FIELD);
-    // The request keeps the client's signature, which does not cover added fields. The master may include them in its
-    // signature check and reject the request, so add none.
+    // Without an account, this slave leaves the client's signature in place. A master of an earlier release would check
+    // that signature against the added fields too, and reject the request. So add none.
     if !signing.has_account && !signing.master_knows_fields {
         return forwarded;
     }
@@ -95,7 +95,7 @@ pub(crate) fn unwrap_forwarded(
         return Some((source, request));
     }
     // Otherwise assume a slave without an account, which leaves the client's signature in place. Anyone could have
-    // written the client address, so use the peer's address instead. A claim that the client used a gateway is safe to
+    // forged the client address, so use the peer's address instead. A claim that the client used a gateway is safe to
     // accept, because it only disables the IP white lists.
     let gateway_client = peer
         .gateway_client

@@ -21,7 +21,8 @@ use super::pending_queues::PendingQueues;
 #[derive(Debug)]
 pub(crate) struct CollectedSends {
     pub(crate) requests: Vec<SendRequest>,
-    /// The last quota refusal of each queue whose pipelined sends are being refused (`send/quota.rs`).
+    /// The queues in which a quota has refused a send, and whose later pipelined sends are refused too. Each has its
+    /// last refusal (`send/quota.rs`).
     pub(crate) interrupted: HashMap<u64, Exceeded>,
     /// The order of the sends that wait in separate tasks, by topic.
     pub(crate) pending_queues: PendingQueues,

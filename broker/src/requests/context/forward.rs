@@ -26,7 +26,7 @@ use super::client_fields::{Signing, wrap_forwarded};
 use crate::base::{Refusal, boot_time};
 use crate::services::Broker;
 
-/// A handover counts as failed once it has lasted this multiple of the hold time. Requests are then refused without
+/// A handover counts as failed once it has lasted this many times the hold time. Requests are then refused without
 /// waiting, so that producers have time to try another broker.
 const HOLDS_PER_HANDOVER: u32 = 2;
 const RETRY_BACKOFF: Duration = Duration::from_millis(20);

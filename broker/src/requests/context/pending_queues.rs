@@ -6,7 +6,7 @@
 //! removal must take effect first.
 //!
 //! Each topic with such waits has a *pending queue*. It holds no requests, only their completion signals. For example,
-//! with the arrivals recall R1, send S1, recall R2, send S2, S1 waits for R1, and S2 waits for S1 and R2.
+//! let recalls and sends arrive in the order R1, S1, R2, S2. Then S1 waits for R1, and S2 waits for S1 and R2.
 
 use std::collections::BTreeMap;
 
@@ -86,9 +86,10 @@ impl PendingQueues {
         }
     }
 
-    /// Called before the connection's next batch of sends. New sends must join a topic's queue as long as it exists, so
-    /// a busy producer would keep it alive forever. So once the removals are done and the window is loaded, this
-    /// function waits for the queue's last send, and removes the queue. Queues that are still blocked are left alone.
+    /// Called before the connection's next batch of sends. New sends must join a topic's queue as long as it exists,
+    /// and a busy producer would keep the queue alive forever. So once the removals are done and the window is loaded,
+    /// this function waits for the queue's last send, and removes the queue. Queues that are still blocked are left
+    /// alone.
     pub(crate) async fn drain(&mut self, broker: &Broker) {
         for (topic, queue) in &self.0 {
             if let Some(last_send) = &queue.last_send

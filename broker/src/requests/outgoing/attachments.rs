@@ -38,7 +38,7 @@ impl AttachmentCheck {
     }
 
     /// Keeps comparing. Once all known sets are settled and nothing is missing, waits until this broker next registers
-    /// with the name servers. They may know more sets by then. Never returns.
+    /// with the name servers. The name servers may know more sets by then. Never returns.
     pub(crate) async fn compare_repeatedly(mut self, registration: &Registration) {
         let mut seen = registration.registered.get();
         loop {

@@ -5,8 +5,8 @@ use minimq_store::{Epoch, PhysicalOffset};
 
 use crate::ha::is_epoch_history;
 
-/// The key of the epochs in the answer to `GET_BROKER_RUNTIME_INFO`. There may be a thousand of them, so the answer has
-/// this key only if the request has a field of the same name.
+/// The key of the epochs in the answer to `GET_BROKER_RUNTIME_INFO`. A log may have a thousand epochs, so the answer
+/// has this key only if the request has a field of the same name.
 pub(crate) const KEY: &str = "commitLogEpochs";
 
 pub(crate) fn encode(epochs: &[Epoch]) -> String {
