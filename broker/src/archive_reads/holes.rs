@@ -1,8 +1,8 @@
 //! Detects holes in the archive. Readers get an error at a hole, so that no message is skipped silently.
 //!
-//! Losses are normally recorded with their queue offsets, so any other gap is a hole. Earlier releases record only
-//! their count (*unlocated* losses). For such a topic, `exceeds_recorded_losses` has to judge a gap by its position and
-//! size.
+//! Losses are normally recorded with their queue offsets, so any other gap is a hole. Earlier releases record only the
+//! number of lost messages (*unlocated* losses). For a topic with such losses, `exceeds_recorded_losses` has to judge a
+//! gap by its position and size.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -101,7 +101,7 @@ impl ArchiveReads {
         deadline: Instant,
     ) -> io::Result<()> {
         // Check the deadline even if the load would finish at once. With a cache that is far too small, the block may
-        // be evicted before it is read, and the caller would repeat the load for ever.
+        // be evicted before it is read, so the caller would repeat the load for ever.
         if Instant::now() >= deadline {
             return Err(archive_timeout_error());
         }
@@ -274,8 +274,8 @@ impl Archive for ArchiveReads {
         let segments = &self.archived.segments(name);
         let topic = self.unexpired(name, segments);
         // The time precedes the whole archive, so the answer is the queue's start and needs no storage request. That
-        // matters during a storage outage: a new consumer uses this query to learn whether a queue began after some
-        // time, and if the query fails it starts at the queue's end.
+        // matters during a storage outage. A new consumer uses this query to learn whether a queue began after some
+        // time. If the query fails, the consumer starts at the queue's end.
         if topic
             .segments
             .first()

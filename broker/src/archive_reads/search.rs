@@ -32,8 +32,8 @@ impl ArchiveReads {
     ) -> Result<Option<MessageView>, ReadError> {
         if let Some(message) = message_at(store, log_offset)? {
             // A broker that accepted messages before its archive was restored has reused log offsets, so one offset can
-            // denote both a local and an archived message. Return the archived message if the client names another
-            // topic than the local message has, and the named topic's restored range covers the offset.
+            // denote both a local and an archived message. Return the archived one if the local message is not of
+            // `likely_topic`, and that topic's restored range covers the offset.
             let restored_topic = likely_topic
                 .filter(|topic| *topic != message.topic() && self.replaces(topic, log_offset));
             if let Some(topic) = restored_topic

@@ -26,8 +26,8 @@ const FAIL_FAST_PERIOD: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 pub(super) struct BlockingReads {
     threads: Semaphore,
-    /// The time of the last stall, which is a timeout of at least `ARCHIVE_READ_TIMEOUT`, and the value of `progress`
-    /// (see `wait`) when that wait began.
+    /// When the last stall was detected, and the value of `progress` (see `wait`) at the start of the stalled read. A
+    /// read has stalled if it times out after at least `ARCHIVE_READ_TIMEOUT`.
     last_stall: Mutex<Option<(Instant, u64)>>,
 }
 

@@ -140,8 +140,8 @@ impl Archiver {
 
     /// Writes the owner marker, which fences any other owner. Returns the owner id to record in the journal.
     pub(super) async fn put_marker(&self) -> Result<u64, Refusal> {
-        // Keep the journal's owner id only if the marker has it. Otherwise choose a new id: if this broker was restored
-        // from a backup, the broker that was backed up has the same id, and would not be fenced.
+        // Keep the journal's owner id only if the marker has it. Otherwise choose a new id. This broker may have been
+        // restored from a backup. The original broker then has the same id, and would not be fenced.
         let owner = self.archived.owner().filter(|_| self.has_seen_own_marker());
         let id = owner.map_or_else(new_owner_id, |owner| owner.id);
         self.with_timeout(SHORT_TIMEOUT, self.storage()?.create())

@@ -36,8 +36,8 @@ impl Archiver {
         (last.to > self.log.tables().low_watermarks.log_offset(topic)).then_some(*last)
     }
 
-    /// The next offset of each queue after a segment. If the segment is missing or damaged, uses the start offsets of
-    /// the next segment. Without a next segment, uses the ends of the archived offsets in the broker's metadata.
+    /// The next offset of each queue after a segment. If the segment is missing or damaged, these are the start offsets
+    /// of the next segment. If there is no next segment either, they are the queue ends in the topic's entry.
     async fn offsets_after(
         &self,
         topic: &str,

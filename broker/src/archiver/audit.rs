@@ -123,7 +123,7 @@ impl Archiver {
         }
     }
 
-    /// Lists those of the stored `objects` that fill gaps in the topic's segment list. Then rebuilds missing or damaged
+    /// Adds those stored `objects` to the topic's segment list that fill gaps in it. Then rebuilds missing or damaged
     /// segments from the commit log (`refill`).
     async fn audit_topic(
         self: &Arc<Self>,

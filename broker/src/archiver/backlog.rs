@@ -92,9 +92,9 @@ impl Archiver {
         Ok((backlog.first_log_offset < dispatched).then_some(backlog))
     }
 
-    /// A cursor at a queue's first entry from a log offset on. Fillers normally stand for lost messages. But a slave
-    /// also writes them for messages that were restored from the archive, so fillers at already archived offsets are
-    /// skipped.
+    /// A cursor at a queue's first entry at or after `log_offset`. Fillers at offsets that are already archived are
+    /// skipped. A filler normally stands for a lost message, but a slave also writes fillers for messages that were
+    /// restored from the archive.
     pub(super) fn cursor_at(
         &self,
         queue: Arc<ConsumeQueue>,
@@ -110,8 +110,8 @@ impl Archiver {
         Ok(QueueCursor::new(queue, cursor.offset().min(archived.end)))
     }
 
-    /// A conservative placeholder for a backlog that cannot be read. It starts at the first unarchived log offset,
-    /// which keeps the log from being deleted from there on, and it counts as due for upload at once.
+    /// A conservative placeholder for a backlog that cannot be read. It starts at the first unarchived log offset, so
+    /// the log is kept from there on. It is due for upload at once.
     pub(super) fn unknown_backlog(&self, topic: &str) -> Backlog {
         let from = self.unarchived_from(topic);
         Backlog {

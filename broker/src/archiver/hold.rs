@@ -229,10 +229,10 @@ impl Archiver {
     fn hours_to_record(&self, topic: &str) -> Option<i64> {
         let tables = self.log.tables();
         let recorded = tables.recorded_retention_hours(topic);
-        // If a topic's retention exceeds this broker's log retention, the topic's retention is recorded. Any other
-        // topic needs no archive here, which would be recorded as 0. But 0 erases the recorded time, and a future
-        // master with a shorter log retention still needs to know it. So record 0 only if the topic's own
-        // `reserve.time` attribute states at least that time.
+        // A topic needs the archive if its retention exceeds this broker's log retention, and then its retention is
+        // recorded. For any other topic, the value would be 0. But 0 erases the recorded time, which a future master
+        // with a shorter log retention still needs. So record 0 only if the topic's own `reserve.time` attribute is at
+        // least the recorded time.
         let attribute_covers_recorded =
             topic_retention_hours(&tables.topics.entry(topic)?) >= Some(recorded);
         self.long_retention_hours(topic)

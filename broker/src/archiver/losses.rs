@@ -38,8 +38,8 @@ pub(super) fn lost_among(losses: &Losses, queues: &[(i32, Range<i64>)]) -> Vec<Q
 /// The offsets that are recorded as lost, but whose messages are in the segment `found`.
 ///
 /// A segment may itself lack some offsets of its range, so covering a lost offset does not prove that it has the
-/// message. So the segment's message count decides. For example, if it covers 0..100, of which 10 are recorded as lost,
-/// and has only 90 messages, it has none of the lost ones.
+/// message. The message count decides. For example, if a segment covers 0..100, of which 10 are recorded as lost, and
+/// has only 90 messages, it has none of the lost ones.
 pub(super) fn regained_by(losses: &Losses, found: &Description) -> Vec<QueueRange> {
     let not_lost = found
         .queues
@@ -193,8 +193,8 @@ impl Archiver {
                 starts,
             )
             .await?;
-        // Messages in holes are new losses. Messages in gaps that readers already skip may be unlocated losses, which
-        // `entry.lost` includes. So count them only as far as they exceed the unlocated losses.
+        // Messages in holes are new losses. The gaps that readers already skip may be unlocated losses, which
+        // `entry.lost` includes. So of the messages in those gaps, count only the excess over the unlocated losses.
         let total = entry.lost + tally.in_holes + (tally.skipped - entry.unlocated_losses()).max(0);
         let edits = loss_edits(&tally.ranges, entry.skipped_to.max(tally.log_end), total);
         // Write the edits only if the topic still exists and its segments are unchanged.

@@ -85,8 +85,8 @@ impl Archiver {
     }
 
     /// Loads the *stray* manifests that the periodic audit of the archive has found: those of deleted topics without
-    /// segments. If the archive was down during the deletion, a manifest still has the topic's settings. It is then
-    /// kept in the cache, where the expiry task finds it and records the deletion.
+    /// segments. If the archive was down during the deletion, the manifest still has the topic's settings. Such a
+    /// manifest stays in the cache, where the expiry task finds it and records the deletion.
     pub(super) async fn load_stray_manifests(&self) {
         let topics = self.state.lock().stray_manifests.clone();
         for topic in topics {
@@ -166,7 +166,7 @@ impl Archiver {
             .purged
             .unwrap_or_else(|| manifest.low_watermark.clone());
         // Compute `gone_below`, the log offset below which a restore ignores segments. It covers purged messages, and
-        // the retired segments before the first one that is still in use.
+        // the retired segments before the first listed one.
         let first_listed = entry
             .segments
             .first()

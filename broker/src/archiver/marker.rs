@@ -66,8 +66,8 @@ impl Archiver {
         is_restored || marker.is_some() && marker != owner.map(|owner| owner.id)
     }
 
-    /// Whether this store was restored from a backup and may only read the archive, and no log file is kept waiting for
-    /// an upload. That is the normal state of a rescue or a drill.
+    /// Whether this store was restored from a backup and may only read the archive, while no log file waits for an
+    /// upload. That is the normal state when an operator opens a backup to rescue messages, or to practise a restore.
     pub(crate) fn only_reads_without_harm(&self) -> bool {
         let owner = self.archived.owner();
         let state = self.state.lock();
@@ -100,7 +100,7 @@ impl Archiver {
         self.log.refuse_while_fenced()?;
         let marker = self.read_marker().await?;
         // A restore is marked by a flag file, which is removed once the journal records the restore. Check the file
-        // first, or both marks could be missed.
+        // before the journal. In the other order, the mark could move between the two checks, and both would miss it.
         let has_restored_file = !self.config.get().is_slave() && self.restored_file().exists();
         let owner = self.archived.owner();
         let why = match (owner, marker) {

@@ -47,7 +47,7 @@ impl Archiver {
         let listed_names = self.listed_object_names();
         let mut objects = self.with_timeout(LONG_TIMEOUT, storage.list("")).await?;
         if remove && !objects.is_empty() {
-            // Deleting by an outdated segment list would destroy segments that are in use. So check that the archive
+            // With an outdated segment list, this would delete segments that are in use. So check that the archive
             // still belongs to this broker, and that no other master has replaced it.
             self.check_owner().await?;
             self.confirm_leading().await?;

@@ -15,8 +15,8 @@ use super::relist::{precedes, widen_ranges};
 use super::{Archiver, write_edits};
 
 impl Archiver {
-    /// Walks a topic's segments in log order. For each, first archives any messages between it and the previous
-    /// segment. Then rebuilds the segment itself if it is in `lost` (listed, but missing or damaged in the storage), or
+    /// Walks a topic's segments in log order. For each, it first archives any messages between the previous segment and
+    /// this one. Then it rebuilds the segment if that is in `lost` (listed, but missing or damaged in the storage), or
     /// no longer fits its new predecessor. The caller must hold `write_lock`.
     pub(super) async fn refill(
         self: &Arc<Self>,

@@ -35,8 +35,9 @@ pub(super) struct Repair {
     queues: QueueRanges,
     /// The offsets in `found` that had been recorded as lost.
     regained: Vec<QueueRange>,
-    /// The number of messages in found segments that may be unlocated losses: they lie in the part of the log with
-    /// losses, but match no offsets recorded as lost. They are deducted from the count of unlocated losses, down to 0.
+    /// The number of messages in found segments that may be unlocated losses. Such a segment begins below `skipped_to`,
+    /// but has no offsets that are recorded as lost. This number is deducted from the count of unlocated losses, down
+    /// to 0.
     maybe_regained: i64,
 }
 

@@ -1,5 +1,5 @@
-//! Uploads each topic's backlog as a segment when it is *due*: when it is old, keeps log files from being deleted, or
-//! is large enough. The segment counts only once it is listed.
+//! Uploads each topic's backlog as a segment. A backlog is *due* for upload when it is old, keeps log files from being
+//! deleted, or is large enough. Its messages count as archived only once the segment is listed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,8 +24,8 @@ const PART_LEN: usize = 8 << 20;
 const PART_TIMEOUT: Duration = Duration::from_secs(60);
 /// While producers send, an upload that is not urgent waits for this multiple of the last segment's build time.
 const THROTTLE_FACTOR: u32 = 15;
-/// A backlog is due after half of the log's retention time at the latest. This is the minimum for that half, so that
-/// messages are still batched with `fileReservedTime=0`.
+/// A backlog is due after half of the log's retention time at the latest. That half counts as at least this long, so
+/// that messages are still batched with `fileReservedTime=0`.
 const MIN_HALF_RETENTION_MS: i64 = 1_000;
 
 #[derive(Default)]

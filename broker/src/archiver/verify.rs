@@ -172,8 +172,8 @@ impl Archiver {
         }
     }
 
-    /// Confirms that this broker is still master, and so has the current segment list. Verification does not need this;
-    /// commands that change the archive do, such as the removal of unlisted objects.
+    /// Confirms that this broker is still master, and so has the current segment list. Commands that change the archive
+    /// need this, such as the removal of orphans.
     ///
     /// It replicates a metadata record that changes nothing. If the broker was replaced without knowing it, its slaves
     /// do not acknowledge the record.

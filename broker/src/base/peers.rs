@@ -161,7 +161,8 @@ pub(crate) trait Peers: Send + Sync {
         is_first_contact: bool,
     ) -> Call<TopicReaders>;
 
-    /// Tells another master that a new group has started at this broker, with the messages of the last `age_ms`.
+    /// Tells another master that a new group has started to read at this broker, beginning with the messages of the
+    /// last `age_ms`.
     fn announce_start(&self, master: Target<'_>, reader: &TopicReader, age_ms: i64) -> Call<()>;
 
     /// A group's consumed offsets in a topic at another broker.

@@ -70,7 +70,7 @@ impl Refusal {
         }
     }
 
-    /// The refusal's kind depends on why the store's gate is shut.
+    /// Converts a failed append. If the store has refused it, the kind says why the store's gate is shut.
     pub(crate) fn from_append_error(store: &Store, error: &AppendError) -> Self {
         let kind = match (error, store.log_store().gate().shut()) {
             (AppendError::Closed, _) => RefusalKind::Stopping,

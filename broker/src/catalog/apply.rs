@@ -1,7 +1,7 @@
 //! Applies entries of the catalog at a master.
 //!
-//! Applying an entry changes the tables, and stores the entry in the local copy. Both changes are written to the
-//! journal in batches, and the catalog's version is written last.
+//! Applying an entry changes the tables, and stores the entry in the local copy. Both changes go to the journal, in
+//! batches of entries. The catalog's version is written last.
 //!
 //! The work list is `sync.unapplied`, a set of keys. A key that the catalog no longer has stands for a removal.
 

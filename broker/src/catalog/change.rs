@@ -99,8 +99,8 @@ impl Catalog {
             // Bring this master up to date first. If it cannot write the entries to its journal, keep the error for
             // `check_applied` and go on: revoking a user needs no journal, and must work even then.
             let mut apply_result = self.handle_read_result(sync, Ok(update));
-            // `latest` is `None` if this broker is not a master or does not follow the catalog. Fail with that reason,
-            // unless there was a journal error.
+            // `latest` is `None` if this broker is not a master or does not follow the catalog. Fail with the journal
+            // error if there was one, and otherwise with that reason.
             let Some(content) = self.latest() else {
                 return apply_result.and(Err(self
                     .why_not_following()

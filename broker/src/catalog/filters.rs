@@ -3,7 +3,7 @@
 //! The catalog has only a module's hash; the brokers store the code.
 //!
 //! An attachment is applied even if this broker lacks its module. Until the module has been fetched, the master and its
-//! slaves then hold back the group's messages instead of delivering them unfiltered.
+//! slaves hold back the group's messages instead of delivering them unfiltered.
 
 use bytes::Bytes;
 use minimq_protocol::body::{FilterAttachment, FilterVersion};

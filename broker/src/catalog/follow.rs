@@ -2,8 +2,8 @@
 //! slave receives its local copy of the catalog through replication, so at startup it only waits until it has caught up
 //! with its master.
 //!
-//! A `Waiting` broker normally becomes `Current` through `follow`. In two cases it starts serving earlier, as `Stale`:
-//! the wait limit passes (`enforce_wait_limit`), or it has just become master and a quick check finds its copy up to
+//! A broker in the phase `Waiting` normally becomes `Current` through `follow`. It starts serving earlier, as `Stale`,
+//! if the wait limit passes (`enforce_wait_limit`). A new master also does so if a quick check finds its copy up to
 //! date (`serve_early_if_up_to_date`). `follow` goes on in both cases.
 
 use std::sync::Arc;
@@ -214,8 +214,8 @@ impl Catalog {
     /// Lets a new master serve at once if its local copy is up to date. Reading and checking a large catalog first
     /// would prolong the failover.
     async fn serve_early_if_up_to_date(&self, term: u64) -> Result<(), map::Refusal> {
-        // This shortcut is only for a failover. It is also skipped if the wait for the catalog is unlimited. The
-        // operator then wants certainty, and only a full read shows whether the catalog has diverged from the local
+        // This shortcut is only for a failover. It is skipped if the wait for the catalog is unlimited. In that case
+        // the operator wants certainty, and only a full read shows whether the catalog has diverged from the local
         // copy.
         if !self.log.catch_up.waits_after_failover() || self.wait_limit().is_none() {
             return Ok(());

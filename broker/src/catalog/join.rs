@@ -2,14 +2,14 @@
 //! `mqadmin cluster init` or `cluster join`:
 //!
 //! 1. `mqadmin` fetches the set's settings (`export_settings`), and merges them into the catalog.
-//! 2. `mqadmin` asks the set to `join`, and passes back the merged settings. If the set's own have changed meanwhile,
-//!    the command must be repeated.
+//! 2. `mqadmin` asks the set to `join`, and passes back the merged settings. If the set's own settings have changed
+//!    meanwhile, the command must be repeated.
 //! 3. The master stores the catalog (`initialize_copy`), applies it, and adds what the catalog lacks about this set
 //!    (`propose_missing_entries`).
 //!
-//! This file also handles two special stores. One that was restored from a backup has to join again. One that was
-//! replaced by an empty store gets the flag `wiped` in the set's catalog entry, because the set's former messages can
-//! then no longer be counted.
+//! This file also handles two special cases. A store that was restored from a backup has to join again. If a set's
+//! store was replaced by an empty one, the set's catalog entry gets the flag `wiped`, because its former messages can
+//! no longer be counted.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -41,7 +41,7 @@ impl Catalog {
         self.probe().await;
         let mut sync = self.lock_sync().await;
         // If there is no catalog yet, `mqadmin` is about to create one that lists this set. If the store is empty,
-        // `detect_replaced_store` would then conclude that it has replaced an earlier store. So remember that the set
+        // `detect_replaced_store` would then take it for the replacement of an earlier store. So remember that the set
         // is only joining.
         sync.is_joining |= !self.is_enabled();
         // Catch up with the catalog. If there is none, only check that this broker could read one.
@@ -274,8 +274,8 @@ impl Catalog {
     }
 
     /// Removes the fence from a restored store. A standby that takes over has copied the fence of the site that it
-    /// replaces. A normal start clears the whole local copy, and the fence with it, but `--restore-archive` runs before
-    /// that.
+    /// replaces. A normal start clears the whole local copy, including the fence. But `--restore-archive` runs before
+    /// that start, so it has to remove the fence itself.
     pub(crate) fn drop_fence_if_restored(&self) -> Result<(), Refusal> {
         if !(self.log.catch_up.is_fenced() && self.restore_marker().exists()) {
             return Ok(());

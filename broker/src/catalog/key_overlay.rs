@@ -33,7 +33,7 @@ const OVERRIDES_HEADER: &str = "# The changes of `mqadmin cluster alter`, by the
     overridden here.\n";
 
 type ClusterKeys = BTreeMap<String, BrokerKeyEntry>;
-/// By key: the [`BrokerKeyEntry::at_ms`] of the catalog entry that `broker alter` has overridden at this broker.
+/// For each key that `broker alter` has overridden at this broker: the [`BrokerKeyEntry::at_ms`] of its catalog entry.
 type Overrides = BTreeMap<String, i64>;
 
 pub(crate) struct KeyOverlay {
@@ -148,8 +148,7 @@ impl KeyOverlay {
         Ok(update)
     }
 
-    /// Saves which broker keys are overridden here. They were applied earlier, but the configuration no longer uses
-    /// their values.
+    /// Saves which broker keys are overridden here: those that were applied earlier, but are no longer in the overlay.
     fn record_overrides(&self, overrides: &mut Overrides) -> Result<(), String> {
         let applied = self.applied.lock().clone().into_iter();
         *overrides = applied

@@ -33,6 +33,7 @@ pub(super) fn is_journalled(kind: Kind) -> bool {
     JOURNALLED.contains(&kind)
 }
 
+/// Whether an entry of this kind enters the local copy only after it was applied. `add_to_batch` gives the reasons.
 pub(super) fn is_stored_when_applied(kind: Kind) -> bool {
     matches!(kind, Kind::Mark | Kind::BrokerKey)
 }

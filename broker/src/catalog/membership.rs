@@ -120,9 +120,8 @@ impl Catalog {
                     .cloned()
                     .chain(self.local_copy().keys()),
             );
-            // `pending` lists the entries that failed to apply, and `unapplied` now has every key of the catalog and
-            // the local copy. Forget the pending entries whose keys are not among these, such as a tombstone that was
-            // dropped when the catalog was rebuilt. Users are tracked separately.
+            // `unapplied` now has every key of the catalog and of the local copy. Forget any pending entry with another
+            // key, such as a tombstone that was dropped when the catalog was rebuilt. Users are tracked separately.
             let is_gone = |key: &String| {
                 !sync.unapplied.contains(key) && !matches!(Kind::split(key), Some((Kind::User, _)))
             };
@@ -233,7 +232,7 @@ impl Catalog {
             CatalogMembership::Lost if self.wait_limit().is_some() => self.stop_waiting(sync.term),
             _ => {}
         }
-        // A set that has to join is restricted to administrators in two cases: it has not served clients yet
+        // A set that has to join serves only administrators in two cases. Either it has not served clients yet
         // (`Waiting`), or it has served with unverified settings (`Stale`) and this is its first verdict. Otherwise its
         // phase stays as it is.
         let previous_phase =

@@ -96,8 +96,8 @@ pub(crate) struct SyncState {
     /// Topics that exist at this set although their catalog entries do not list the set. The master will propose adding
     /// it.
     unplaced: BTreeSet<String>,
-    /// Whether `mqadmin` has fetched this broker's settings to create a catalog. Normally, if the catalog lists a set
-    /// whose store is empty, the store was wiped. That does not follow if the set has only just been added.
+    /// Whether `mqadmin` has fetched this broker's settings to create a catalog. The new catalog will list this set, so
+    /// an empty store is then no sign that the store was wiped.
     is_joining: bool,
     /// A value yet to be proposed for the set's `wiped` flag, which says that its store was replaced by an empty one.
     wiped: Option<bool>,

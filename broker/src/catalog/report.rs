@@ -42,7 +42,7 @@ impl Catalog {
 
     pub(crate) fn report(&self) -> MembershipReport {
         // Read this flag before the version, or the flag could be true with an outdated version. A slave relies on
-        // both: if its master is caught up, the slave counts as caught up once it has the reported version.
+        // both: it counts as caught up once it has the version that a caught-up master has reported.
         let is_caught_up = self.log.catch_up.is_current();
         let pending = self.view.lock().pending.clone();
         let mut report = MembershipReport::default();

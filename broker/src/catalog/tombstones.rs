@@ -70,8 +70,8 @@ impl Catalog {
         let mut dependents = Vec::new();
         let mut may_delete = false;
         for (kind, name) in sync.unapplied.iter().filter_map(|key| Kind::split(key)) {
-            // A tombstone is about to be applied, or a topic of the catalog is missing locally and so may have been
-            // deleted here already.
+            // Either a tombstone is about to be applied, or a topic of the catalog is missing here, perhaps because it
+            // has already been deleted.
             may_delete |=
                 kind == Kind::Mark || kind == Kind::Topic && !self.metadata.topics.contains(name);
             dependents.extend((kind == Kind::Mark).then(|| Kind::Topic.key(name)));

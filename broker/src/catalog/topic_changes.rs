@@ -109,7 +109,7 @@ impl Catalog {
     /// Shortening an existing topic's retention deletes messages, and so needs the right to delete. A topic that was
     /// auto-created at another set may have no catalog entry, and would escape that check. So this returns the topics
     /// that have a route but no entry. Routes are queried only if the request changes the retention and the requester
-    /// lacks that right.
+    /// lacks the right to delete.
     async fn find_auto_created_topics(
         &self,
         topics: &[FullTopic],
@@ -343,7 +343,7 @@ impl Catalog {
             .delete_topic(name, || self.dismiss_consumers(name))
     }
 
-    /// Forgets which groups read a deleted topic at other sets, and ends its long polls.
+    /// Forgets which groups read a deleted topic at other sets, and ends the topic's long polls.
     pub(super) fn dismiss_consumers(&self, deleted_topic: &str) {
         let new_sets = &self.positions.new_sets;
         new_sets
@@ -403,7 +403,7 @@ fn extras_of(entry: &TopicEntry) -> TopicExtras {
 }
 
 /// Cancels any unfinished resize, before the placements change again. Fails if the resize has paused sends to the
-/// topic. Otherwise the resize is only waiting to lower the read queue counts, and can be dropped.
+/// topic. Any other resize is only waiting to lower the read queue counts, and can be dropped.
 fn cancel_resize(entry: &mut TopicEntry, name: &str) -> Result<(), Refusal> {
     if entry.is_paused() {
         return Err(Refusal::error(format!(

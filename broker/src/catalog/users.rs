@@ -206,9 +206,9 @@ impl Catalog {
         Ok(())
     }
 
-    /// Proposes edited passwords and changed signers. `change` first catches up, which reverts all other manual edits
-    /// of `users.json`. While the name servers have no leader, catching up fails and those edits stay in effect, so an
-    /// operator can still revoke a right.
+    /// Proposes edited passwords and changed signers. `change` first catches up with the catalog, which reverts all
+    /// other manual edits of `users.json`. While the name servers have no leader, catching up fails and those edits
+    /// stay in effect, so an operator can still revoke a right.
     async fn propose_local_users(&self, local_users: &ReplicatedUsers) -> Result<(), Refusal> {
         self.change(|catalog, edits| {
             edit_users(local_users, catalog, edits, |_| Ok(()))?;

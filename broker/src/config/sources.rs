@@ -33,8 +33,8 @@ pub enum Program {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Layer {
     Preset,
-    /// The altered keys in the store, when `mqbroker` runs with `-c`. They are left over from a run without `-c`. Newer
-    /// changes are saved in the configuration file, so that file overrides them.
+    /// The altered keys in the store, when `mqbroker` runs with `-c`. They are left over from a run without `-c`. With
+    /// `-c`, changes are saved in the configuration file, so the file is newer and overrides them.
     FormerlyAltered,
     File,
     Altered,
@@ -220,9 +220,9 @@ impl BrokerSources<'_> {
             return Some("it has no effect in this file: give it at the start, or remove the line");
         }
         if self.is_read_by_all_releases(assignment) {
-            // The upgrade does not affect this assignment, so it applies, with one exception: an altered value that is
-            // already listed as ignored. Earlier releases of `minimq` ignore altered keys, so `minimq` may have listed
-            // such a value before `minimq node` took over the store.
+            // The upgrade does not affect this assignment, so it applies. The exception is an altered value that is
+            // already listed as ignored. That happens if `minimq`, whose earlier releases ignore altered keys, has
+            // listed the value before `minimq node` took over the store.
             return (is_altered && ignored.contains(key, value)).then_some(upgrade::REASON);
         }
         if let Some(objection) = (self.objection)(key, value) {

@@ -1,9 +1,9 @@
-//! Protects confirmed records. A slave normally truncates its log to match its master's. It may drop confirmed records
-//! that way only if an operator has accepted the loss, or if replication is asynchronous and so promises nothing.
+//! Protects confirmed records. A slave normally truncates its log to match its master's. But it may drop confirmed
+//! records only if an operator has accepted the loss, or if replication is asynchronous and so promises nothing.
 //!
 //! A master can lack confirmed records after a rollback of its disk or of the name servers' Raft log. Its slaves then
-//! keep their logs and notify it. The master marks its log as incomplete and restarts. After that the name servers
-//! elect another broker or, with configured roles, the master copies the records back. If the master has already
+//! keep their logs and notify it. The master marks its log as incomplete and restarts. The name servers then elect
+//! another broker. In a set without elections, the master copies the records back instead. If the master has already
 //! confirmed other records at these offsets, the slaves wait for an operator.
 
 use std::net::SocketAddr;
@@ -34,8 +34,9 @@ struct SlaveState {
     /// The newest epoch of the slave's log. `None` if the slave has never copied a master, or has lost its epochs.
     epoch: Option<i64>,
     uses_elections: bool,
-    /// Whether even a `SYNC_MASTER` can lose acknowledged messages: a power cut removes its unflushed records, and it
-    /// then continues without a slave. Judged from this slave's configuration, assuming that the master's is the same.
+    /// Whether even a `SYNC_MASTER` can lose acknowledged messages. That happens if a power cut removes its unflushed
+    /// records, and it then continues without a slave. The slave judges this from its own configuration, assuming that
+    /// the master's is the same.
     master_may_continue_alone: bool,
 }
 

@@ -203,7 +203,7 @@ pub(super) struct CopySession<'b> {
     protocol: Protocol,
     lease: Duration,
     users: UserReceiver<'b>,
-    /// The newest epoch that the master knows, and the epochs of its log. A RocketMQ 4.9.8 master has none.
+    /// The newest epoch that the master knows, and the epochs of its log. A RocketMQ 4.9.8 master has no epochs.
     epochs: (i64, Vec<Epoch>),
     /// Offset of the next byte that the master sends.
     next_offset: i64,
@@ -329,9 +329,9 @@ impl<'b> CopySession<'b> {
             let renewal_interval = self.lease / RENEWALS_PER_LEASE;
             let end = self.durable_end(renewal_interval).await;
             // A mini-MQ master needs an answer even without progress, for example to a heartbeat, because the answer
-            // renews its lease. If an fsync is pending, an acknowledgement follows it anyway, so answer now only if the
-            // lease is due for renewal. Acknowledge nothing here before the log is verified, since the logs may have
-            // diverged.
+            // renews its lease. The end of a pending fsync causes an acknowledgement anyway. So while one is pending,
+            // answer only if the lease is due for renewal. Acknowledge nothing here before the log is verified, since
+            // the logs may have diverged.
             let master_expects_ack = matches!(self.protocol, Protocol::Frames { .. })
                 && (self.pending_fsync.is_none() || self.last_ack.1.elapsed() >= renewal_interval);
             let is_due = end > self.last_ack.0 || master_expects_ack;
@@ -350,9 +350,9 @@ impl<'b> CopySession<'b> {
         }
     }
 
-    /// The log offset that may be acknowledged now: the end of the log or, with `SYNC_FLUSH`, of its synced part. Sets
-    /// `pending_fsync` if more is to be synced. If more than `MAX_UNSYNCED_BYTES` are unsynced, first waits up to
-    /// `timeout` for the fsync.
+    /// The log offset that may be acknowledged now: the end of the log or, with `SYNC_FLUSH`, the end of its synced
+    /// part. Sets `pending_fsync` if more is to be synced. If more than `MAX_UNSYNCED_BYTES` are unsynced, first waits
+    /// up to `timeout` for the fsync.
     async fn durable_end(&mut self, timeout: Duration) -> i64 {
         let store = &self.replication.store;
         let end = store.log().max_offset();
@@ -668,7 +668,8 @@ impl<'b> CopySession<'b> {
 }
 
 impl Replication {
-    /// End of the log; with `SYNC_FLUSH`, of the part that is on disk within `timeout`.
+    /// The end of the log. With `SYNC_FLUSH`, waits up to `timeout` for the flush, and returns the end of the part that
+    /// is on disk.
     pub(super) async fn wait_for_durable_end(&self, timeout: Duration) -> i64 {
         let store = &self.store;
         let end = self.store.log().max_offset();

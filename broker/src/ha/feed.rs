@@ -346,8 +346,8 @@ impl Replication {
                 };
                 // Changes of ACL users travel on this connection, outside the log. Such a change counts as replicated
                 // once the slave acknowledges a record that was appended after it, so the change must be sent before
-                // that record. Look for changes only after reading the bytes: otherwise a change and a later record
-                // could both slip in between.
+                // that record. Look for changes only after reading the bytes. In the other order, a change could come
+                // just after the check, and the bytes could include a record from after that change.
                 users.send_if_changed(&mut writer).await?;
                 let end = at + bytes.len() as i64;
                 // Record the offset before the write, since the acknowledgement may arrive before the write returns.

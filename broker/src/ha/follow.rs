@@ -40,6 +40,7 @@ const ELECTION_GRACE: Duration = Duration::from_secs(3);
 /// While nothing is copied, the slave asks the name servers at this interval where the master is.
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(5);
 
+/// The start of the record that contains the log offset `at`.
 pub(super) fn record_start(store: &Store, at: i64) -> Result<i64, CopyError> {
     let log = store.log();
     let damaged_ranges = store.log_store().damage().ranges();
@@ -229,9 +230,9 @@ impl Follower<'_> {
                     CopyError::OtherMaster
                 }
             };
-            // This attempt never reached the master, so mark the master as unreachable. A connection that worked and
-            // then broke does not count, because the mark could make a lagging slave report itself as ready while it
-            // reconnects.
+            // If this attempt never reached the master, mark the master as unreachable. Do not mark it after a
+            // connection that worked and then broke, because the mark could make a lagging slave report itself as ready
+            // while it reconnects.
             if !std::mem::take(&mut self.has_connected) {
                 self.replication.master.progress.record_master_unreachable();
             }
@@ -392,9 +393,9 @@ impl Follower<'_> {
             sent.map_err(ConnectionError::from)?;
         }
         let start = start?;
-        // The slave with the configured id 0 appears in the routes under its master's configured id. That master's last
-        // registration as a slave may have overwritten the entry, and a name server of an earlier release does not
-        // restore it. So register again.
+        // A slave whose configured id is 0 cannot use the master's id in the routes, so it appears under its master's
+        // configured id. The master used that id while it was a slave, so its last registration as a slave may have
+        // overwritten the entry. A name server of an earlier release does not restore the entry, so register again.
         if self.replication.role.uses_elections() && self.replication.identity.id == MASTER_ID {
             self.replication.registration.changed();
         }
@@ -415,8 +416,9 @@ impl Follower<'_> {
         if copy.is_log_verified() {
             self.compare_len = range::INITIAL_COMPARE_LEN;
         } else if matches!(ended, CopyError::Closed) {
-            // The master closed the connection before the comparison was done. It may have refused the start offset,
-            // because its log was shorter than that when it started. So start further back next time.
+            // The master closed the connection before the comparison was done. It may have refused the requested
+            // offset, because its log ended before that offset when the master started. So start further back next
+            // time.
             self.compare_len = self.compare_len.saturating_mul(16);
         }
         Err(ended)

@@ -88,7 +88,7 @@ impl Archiver {
         let file = unfinished_file(&self.config.get());
         let created = std::fs::File::create(&file).and_then(|file| file.sync_all());
         created.map_err(|error| StoreError::io(&file, "create", error))?;
-        // Take over the archive. A store from a backup has a file that restricts it to reading the archive.
+        // Take over the archive. A store from a backup may only read the archive, because of its flag file.
         // `record_restore` moves that restriction into the journal (only a slave uses the argument). Writing this
         // broker's id to the marker, and to the journal as `Marked`, then lifts it.
         self.record_restore(i64::MAX)?;
