@@ -278,8 +278,8 @@ impl NamesrvConfig {
         ServerTls::from_keys(tls::values(self))
     }
 
-    /// TLS settings for connecting to the other name servers. They are also clients of this one, so their certificates
-    /// are verified whenever client certificates are.
+    /// TLS settings for connecting to the other name servers. Those are also this server's clients, so if it verifies
+    /// client certificates, it verifies their server certificates too.
     pub(crate) fn client_tls(&self) -> ClientTls {
         let mut tls = ClientTls::of_server(tls::values(self));
         tls.auth_server |= self.tls_auth_client;

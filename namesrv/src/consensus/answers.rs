@@ -160,7 +160,7 @@ impl Consensus {
 
     /// Whether the sender is a master whose in-sync set has a higher version than this group has committed. That can
     /// happen after name servers were restored from older disks. The master would ignore this group's lower versions,
-    /// so it has to hand over.
+    /// so it is told to hand over.
     async fn has_foreign_state(&self, heartbeat: &ReportMemberRequest<'_>) -> bool {
         let is_ahead = || {
             self.state_machine.read(|sets| {

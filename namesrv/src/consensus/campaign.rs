@@ -27,7 +27,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The followers probe one after another, this far apart, so that one wins the election before the next starts.
 const STAGGER: Duration = Duration::from_millis(300);
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
-/// Before its first heartbeat, a winner does three fsyncs: for its own vote, for the record that it has won, and for
+/// Before its first heartbeat, a winner needs three fsyncs: for its own vote, for the record that it has won, and for
 /// its first log entry. The fourth is a margin.
 const FSYNCS_PER_ELECTION: u32 = 4;
 /// The timer allows at most this long for one fsync.

@@ -206,8 +206,8 @@ pub(super) enum NotRemoved {
 
 impl Brokers {
     /// Handles an administrator's request for another master. Normally returns `None`, and the election follows later,
-    /// once the current master has handed over or is lost. With `force`, or if the set has never had a master, returns
-    /// a command to commit at once.
+    /// once the current master has handed over or is lost. Returns a command to commit at once if the request names a
+    /// broker, and either has `force` or the set has never had a master.
     pub(super) fn request_election(
         &mut self,
         sets: &Sets,
@@ -280,7 +280,8 @@ impl Brokers {
         Ok(None)
     }
 
-    /// If the removed broker reports again, it joins as a new member.
+    /// Handles an administrator's request to remove a member. If the removed broker reports again, it joins as a new
+    /// member.
     pub(super) fn removal_command(
         &self,
         sets: &Sets,
@@ -375,9 +376,9 @@ impl Broker {
     }
 
     /// The change to the in-sync set that this broker proposes. The broker must be the current master, and its proposal
-    /// must be based on the current version. Non-members are dropped from the proposal. The change is made even if that
-    /// leaves the in-sync set as it is, because the master proposes only once for each version, and waits for the
-    /// version to advance.
+    /// must be based on the current version. Non-members are dropped from the proposal. If the rest equals the current
+    /// in-sync set, the change is still made: the master proposes only once for each version, and waits for the version
+    /// to advance.
     fn in_sync_change(&self, id: i64, set: &BrokerSet) -> Option<Change> {
         let (version, proposed) = self.proposal.as_ref()?;
         let member = set.members.get(&id);

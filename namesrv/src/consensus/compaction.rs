@@ -47,7 +47,8 @@ struct LogPosition {
     snapshot_end: Option<LogId<u64>>,
 }
 
-/// Measuring the log reads every command. So a log that was within its limits is not measured again until it changes.
+/// Decides when to compact. Measuring the log reads every command, so a log that was within its limits is not measured
+/// again until it changes.
 #[derive(Default)]
 pub(super) struct CompactionPlanner {
     within_limits_at: Option<LogPosition>,

@@ -124,9 +124,9 @@ pub(super) fn decide(
         };
     }
     // Keep a master that is alive and reports the current epoch (`is_current`). Replace a master at once if it gives
-    // up. Replace any other only a full timeout after its election, because a new master needs time to assume its role.
-    // A live master that has not assumed it by then is `failed`: its disk may be failing, so it is re-elected only as a
-    // last resort.
+    // up. Otherwise wait until a full timeout has passed since the election, because a new master needs time to assume
+    // its role. A live master that has not assumed it by then is `failed`: its disk may be failing, so it is re-elected
+    // only as a last resort.
     let mut failed = None;
     if let Some(master) = set.master {
         let is_current = alive

@@ -4,7 +4,8 @@
 //! that already have a group, both groups would elect broker masters. In its own log, this mistake looks the same as a
 //! legitimate expansion from one name server to three. There are two defences:
 //!
-//! - It asks its peers for their groups, and stops if one of those groups takes precedence (`wait_until_superseded`).
+//! - The name server asks its peers for their groups, and stops if one of those groups takes precedence
+//!   (`wait_until_superseded`).
 //! - The peers may be unreachable. So while its group is a minority (`is_minority_of`), it also refuses the heartbeats
 //!   of brokers that another group may have managed (`may_be_of_other_group`).
 

@@ -168,7 +168,7 @@ pub(super) fn live_members<'b>(
 }
 
 impl Brokers {
-    /// Returns whether the member is a slow master that has to hand over.
+    /// Records the health sample of a heartbeat. Returns whether the member is a slow master that has to hand over.
     pub(crate) fn update_health(
         &mut self,
         report: &ReportMemberRequest<'_>,

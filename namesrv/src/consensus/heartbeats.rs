@@ -3,8 +3,8 @@
 //!
 //! The handler of a heartbeat calls these methods in order:
 //!
-//! 1. `hear` records the heartbeat. If a live broker with another store has the same `brokerId`, `record_duplicate`
-//!    decides whether the sender gets an error or only has to wait, and the handling ends.
+//! 1. `hear` records the heartbeat. If a live broker with another store has the same `brokerId`, the handling ends
+//!    here. `record_duplicate` then decides whether the sender gets an error or only has to wait.
 //! 2. `should_step_down` and `record_write_failure` find reasons for a master to hand its role over.
 //! 3. `may_take_role` decides whether the answer tells the broker its role.
 

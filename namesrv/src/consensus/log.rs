@@ -455,8 +455,8 @@ fn checksum(header_fields: &[u8], json: &[u8]) -> u32 {
     hasher.finalize()
 }
 
-/// Replays a file. Returns the content and the end of the last valid record. If there is damage that a power failure
-/// cannot explain, the error is its offset.
+/// Replays a file. Returns the content and the end of the last valid record. Fails with the offset of any damage that a
+/// power failure cannot explain.
 fn replay(bytes: &[u8]) -> Result<(Content, usize), usize> {
     let (mut content, mut at) = (Content::default(), 0);
     while let Some((record, _, len)) = decode(bytes.get(at..).unwrap_or_default()) {

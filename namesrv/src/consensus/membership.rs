@@ -135,7 +135,8 @@ impl Consensus {
         }
     }
 
-    /// This is separate from `run_rounds`, because masters must be elected even while a new name server copies the log.
+    /// Keeps the group's members in line with the peer list. This loop is separate from `run_rounds`, because masters
+    /// must be elected even while a new name server copies the log.
     async fn maintain_membership(
         &self,
         raft: &Raft<Types>,

@@ -84,7 +84,7 @@ impl Hello {
     }
 
     /// The members of the sender's group, or `None` if the sender is not among them. That happens while a new member
-    /// copies the log, because it then passes through the group's earlier memberships.
+    /// copies the log, because the log's older entries list the group without it.
     pub(super) fn into_group(self, slot: ServerId) -> Option<BTreeMap<u64, ServerIdentity>> {
         let member = self.member(slot);
         self.members

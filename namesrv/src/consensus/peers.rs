@@ -32,7 +32,7 @@ impl ServerId {
         })
     }
 
-    /// `None` if the slot does not fit in 32 bits.
+    /// A new random Raft id for this slot. `None` if the slot does not fit in 32 bits.
     pub(super) fn new_incarnation(self) -> Option<u64> {
         (self.0 <= SLOT_MASK).then(|| INCARNATION_FLAG | fastrand::u64(..) & !SLOT_MASK | self.0)
     }

@@ -39,8 +39,8 @@ impl Consensus {
         !self.sets_with_uncertain_master.load().is_empty()
     }
 
-    /// Whether other name servers may know a better route of this topic. While a set is in doubt, they may know better
-    /// about its topics, and about topics that are unknown here.
+    /// Whether other name servers may know a better route of this topic. While a set is in doubt, that is so for the
+    /// set's topics, and for topics that are unknown here.
     pub(crate) fn is_route_in_doubt(&self, view: &View, topic: &str) -> bool {
         if self.lacks_order_configs.load(Ordering::Relaxed) {
             return true;

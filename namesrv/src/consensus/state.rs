@@ -15,7 +15,7 @@ pub const MAX_TEXT: usize = 255;
 #[serde(transparent)]
 pub struct Sets(BTreeMap<String, BrokerSet>);
 
-/// Each epoch has one master.
+/// The replicated state of one broker set. Each epoch has one master.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BrokerSet {
     /// Increases with each election of a master; 0 before the first.

@@ -25,7 +25,7 @@ use crate::catalog::Catalogs;
 type RaftStorageError = StorageError<u64>;
 
 /// An AppendEntries request takes no further entry once it is this large. The follower must store the request within
-/// 375 ms, or it times out.
+/// 375 ms, which is openraft's timeout for it.
 const FULL_APPEND_BYTES: usize = 64 << 10;
 
 #[derive(Clone, Debug)]

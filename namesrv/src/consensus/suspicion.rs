@@ -45,7 +45,7 @@ impl Brokers {
         }
     }
 
-    /// Affects each broker that sent its heartbeats on the closed connection.
+    /// Starts the time that a broker has for reconnecting, if it sent its heartbeats on this connection.
     pub fn connection_closed(&mut self, connection: u64, now: i64) {
         let brokers = self.sets.values_mut().flat_map(BTreeMap::values_mut);
         for watch in brokers.filter_map(|broker| broker.failover_watch.as_mut()) {

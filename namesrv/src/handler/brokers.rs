@@ -137,8 +137,8 @@ impl State {
         })
     }
 
-    /// A registering master declares whether its set admits any client, the address of its load balancer, and the
-    /// address that it advertises.
+    /// Records what a registering master declares: whether its set admits clients without an account, the address of
+    /// its load balancer, and the address that it advertises.
     fn record_declarations(&self, set: &str, request: &Command) {
         if request.ext.contains(OPEN_ACCESS_FIELD) {
             self.open_sets.write().insert(set.to_owned());

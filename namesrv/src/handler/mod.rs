@@ -67,7 +67,7 @@ pub(crate) struct State {
     pub(crate) access_addresses: RwLock<BTreeMap<String, String>>,
     /// The fingerprint that each broker has registered, by broker address.
     pub(crate) fingerprints: RwLock<BTreeMap<String, String>>,
-    /// The broker sets whose masters admit any client.
+    /// The broker sets whose masters admit clients without an account.
     pub(crate) open_sets: RwLock<BTreeSet<String>>,
     /// Serializes changes to order configurations.
     pub(crate) order_lock: Mutex<()>,
@@ -148,7 +148,7 @@ impl State {
         log_changes(&changes);
     }
 
-    /// Waits for the registry's lock.
+    /// Also forgets the sets that have been absent for too long. Waits for the registry's lock.
     pub(crate) fn remove_silent_brokers(&self) {
         let kept_ms = self.config.get().absent_broker_keep_time.into();
         self.registry

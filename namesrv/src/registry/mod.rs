@@ -121,7 +121,7 @@ impl Registry {
     }
 
     /// Returns whether the broker must register again, and the version of the topic table that it registered last. If
-    /// it need not register, the query counts as a heartbeat.
+    /// it need not register, the query keeps its registration alive.
     pub fn query_data_version(
         &mut self,
         addr: &str,

@@ -232,7 +232,7 @@ impl Model {
             } => {
                 let live = self.live.get_mut(*addr);
                 let changed = live.as_ref().is_none_or(|live| live.1 != version(*number));
-                // A query with the current version also counts as a heartbeat.
+                // A query with the current version also keeps the registration alive.
                 if let Some(live) = live.filter(|_| !changed) {
                     live.0 = self.now;
                 }
@@ -286,8 +286,8 @@ impl Model {
         self.topics.retain(|_, brokers| !brokers.is_empty());
     }
 
-    /// Sets the permission of each of a broker's topics to `change` of the registered permission, not of the current
-    /// one.
+    /// Applies `change` to the registered permission of each of a broker's topics, and makes the result the current
+    /// permission.
     fn set_perm(&mut self, broker: &str, change: impl Fn(i32) -> i32) {
         for (topic, brokers) in &mut self.topics {
             if let Some(queue) = brokers.get_mut(broker) {

@@ -211,8 +211,8 @@ impl Registry {
     /// Gives a slave its broker id back, if the newly elected master at `master_addr` has displaced it.
     ///
     /// When another broker of its set is elected, broker 0 registers as a slave under the new master's configured id.
-    /// Broker 0 may learn of the election first. The new master then registers once more as a slave under the same id,
-    /// and so displaces broker 0.
+    /// Broker 0 may learn of the election before the new master does. The new master then registers once more as a
+    /// slave under that same id, and so displaces broker 0.
     pub(crate) fn restore_displaced_slave(&mut self, set: &str, master_addr: &str) {
         let master = self.live.get_mut(master_addr);
         let Some(slave) = master.and_then(|master| master.displaced.take()) else {

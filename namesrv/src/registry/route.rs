@@ -212,7 +212,7 @@ impl Routes {
         route
     }
 
-    /// Removes unused routes. One that a reader still uses is removed in a later sweep.
+    /// Removes unused routes. A route that a reader still holds is removed in a later sweep.
     pub(super) fn sweep(&mut self) {
         self.all.retain(|route| Arc::strong_count(&route.0) > 1);
         self.all.shrink_to(self.all.len() * 2);

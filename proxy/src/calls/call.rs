@@ -144,8 +144,8 @@ impl Call {
         request
     }
 
-    /// Sends one request to a broker, without retries. This is not an `async fn`, because the future of one would
-    /// reserve space for several copies of the request.
+    /// Sends one request to a broker, without retries. This is not an `async fn`, because its future would then reserve
+    /// space for several copies of the request.
     pub(crate) fn call_broker(
         &self,
         address: &Arc<str>,

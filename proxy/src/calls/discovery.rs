@@ -66,8 +66,8 @@ fn build_message_queue(
     }
 }
 
-/// An SDK keeps the response for up to 30 s and rejects its application's calls based on it, so the route must be fresh
-/// to begin with.
+/// An SDK keeps the response for up to 30 s, and rejects its application's calls if the route does not allow them. So
+/// the response must not come from an old cached route.
 async fn refresh_route(call: &Call, topic: &str) {
     if let Some(cached) = call.context.routes.cached(topic) {
         // This fetches the route into the cache. Whether it has changed does not matter here.

@@ -20,8 +20,8 @@ use crate::calls::call::Call;
 use crate::wire::{HeartbeatRequest, client_type};
 
 impl Call {
-    /// Sends `request` to all masters except those of this consumer's known topics. They may belong to other clusters,
-    /// so refusals are ignored.
+    /// Sends `request` to all masters except those of this consumer's known topics. The recipients may belong to other
+    /// clusters, so refusals are ignored.
     async fn notify_other_masters(&self, request: Command) {
         let short_timeout = self.context.timings.short_timeout;
         let Ok(Ok(mut masters)) = timeout(short_timeout, self.context.routes.all_masters()).await
@@ -77,7 +77,7 @@ impl Call {
         }
     }
 
-    /// The stream's task polls this until the stream ends.
+    /// Repeats `announce_stream` periodically. The stream's task polls this until the stream ends.
     pub(crate) async fn keep_announcing_stream(&self) -> Infallible {
         loop {
             sleep(self.context.timings.ping).await;
