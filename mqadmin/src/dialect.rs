@@ -3,7 +3,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Global, like the standard output that it applies to.
+/// Whether plain mode is on. It is global, like the standard output that it applies to.
 static IS_PLAIN: AtomicBool = AtomicBool::new(false);
 
 /// Each plain heading, with the declared headings that it replaces. A heading that is not listed only loses its `#`.
@@ -73,7 +73,7 @@ pub(crate) fn heading(declared: &str) -> &str {
     found.map_or(declared.trim_start_matches('#'), |(plain, _)| plain)
 }
 
-/// Translates the code in a cell. Columns with user-supplied text are never translated.
+/// Translates a cell that holds a code word, such as `noCatalog`. Columns with user-supplied text are never translated.
 pub(crate) fn cell(declared_heading: &str, text: &str) -> String {
     match (declared_heading, text) {
         // `#Standing` is a broker's membership in the catalog.

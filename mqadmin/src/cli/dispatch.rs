@@ -123,8 +123,9 @@ pub(crate) fn resolve(line: &[String]) -> Option<Invocation<'_>> {
     if flat.check_syntax().is_ok() {
         return Some(flat);
     }
-    // If both readings reject the line, one error must be chosen. The verb's error is shown if a positional name
-    // follows. It is also shown if the verb was typed exactly, unless that error is an unknown argument.
+    // The verb wins if it accepts the line. If both readings reject the line, one error must be chosen. The verb's
+    // error is shown if a positional name follows. It is also shown if the verb was typed exactly, unless that error is
+    // an unknown argument.
     let is_exact = verb
         .spec
         .name

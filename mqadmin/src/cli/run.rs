@@ -75,7 +75,8 @@ fn count_leading_options(words: &[&str]) -> usize {
     }
 }
 
-/// `leading` has the options that came before the command.
+/// Runs the command that `line` names, and returns the exit status. `leading` has the options that came before the
+/// command.
 fn run_command(line: &[String], leading: &[String]) -> u8 {
     match resolve(line) {
         Some(call) => {
@@ -121,14 +122,16 @@ fn help_for(words: &[String]) -> u8 {
     }
 }
 
-/// A command that was typed by its RocketMQ name (`is_rocketmq_style`) keeps RocketMQ's wording and gets no `precheck`.
+/// Parses the options, asks for confirmation if needed, runs the command and prints its report. A command that was
+/// typed by its RocketMQ name keeps RocketMQ's wording and gets no `precheck`.
 fn confirm_and_run(call: &Invocation<'_>, leading: &[String], is_rocketmq_style: bool) -> Outcome {
     let (spec, parser) = (call.spec, call.parser());
     let line = normalise(&parser, &[leading, call.words].concat());
     let matches = parse(parser, &line).map_err(|failure| help::with_tip(&call.name, failure))?;
     let common = common_args(spec, &matches)?;
     let form = common.output_format();
-    // `mqadmin console` is exempt: its web pages must not depend on whether it was started from a terminal.
+    // Choose plain mode. `mqadmin console` never uses it, because its web pages must not depend on whether it was
+    // started from a terminal.
     let is_for_person =
         form == OutputFormat::Text && std::io::stdout().is_terminal() && spec.name != "console";
     dialect::set_plain(is_for_person && !is_rocketmq_style);

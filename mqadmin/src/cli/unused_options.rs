@@ -10,7 +10,8 @@ pub(crate) fn ineffective_option_warnings(
     command_line: &[String],
 ) -> Vec<String> {
     if let Mode::Endless(limit_option) = mode {
-        // A user who gives `--timeout` without `limit_option` or `--once` probably expects it to end the command.
+        // An endless command runs until `limit_option` or `--once` ends it. A user who gives `--timeout` instead
+        // probably expects that to end the command.
         let has_limit = command_line
             .iter()
             .any(|word| word.starts_with(limit_option) || word == "--once");

@@ -32,8 +32,8 @@ pub(crate) struct Context {
     pub(crate) client: Client,
     pub(crate) form: OutputFormat,
     pub(crate) dry_run: bool,
-    /// Whether the client uses an account or a saved context. A command line with only `-n` could then not reach this
-    /// cluster in the same way.
+    /// Whether the client uses an account or a saved context. If so, a command line that we suggest to the user cannot
+    /// rely on `-n` alone.
     pub(crate) needs_context: bool,
     /// The topics that a dry run would have resized. A resize does not appear among the dry run's recorded requests.
     pub(crate) planned_resizes: Rc<RefCell<Vec<String>>>,
@@ -145,7 +145,8 @@ impl Context {
         }
     }
 
-    /// The context for another operation, which collects its own unreached sets and planned requests.
+    /// A context for another operation. It shares the connections, but collects its own unreached sets and planned
+    /// requests.
     pub(crate) fn fresh(&self) -> Self {
         Self {
             needs_context: self.needs_context,
@@ -228,7 +229,8 @@ impl Context {
         }
         match first_failure {
             Some(failure) if successes.is_empty() => {
-                // Only one error is returned, so record the brokers that did not answer for the command's final report.
+                // Only one error is returned. Record the sets of the silent brokers as unreached, so that the user
+                // still learns of each.
                 for addr in unanswered {
                     self.reach.record_unanswered(addr);
                 }
@@ -312,13 +314,14 @@ impl Context {
         Ok(brokers)
     }
 
-    /// Records as unreached each set that lacks the broker that `needs` asks for. For commands that do not choose their
-    /// brokers with `reachable`.
+    /// Records as unreached each set that has no master, or no registered broker, as `needs` says. For commands that do
+    /// not choose their brokers with `reachable`.
     pub(crate) async fn record_all_unreached_sets(&self, needs: Needs) -> Result<(), Failure> {
         self.reachable(None, needs).await.map(drop)
     }
 
-    /// Records as unreached each set that is down in the topic's clusters, because that set may have the topic.
+    /// Records as unreached the sets that may have the topic although its route omits them: those that are down, and
+    /// those outside the catalog.
     pub(crate) async fn record_unreached_sets_of_topic(&self, topic: &str) -> Result<(), Failure> {
         let sets_in_route = match self.admin.topic_route(topic).await {
             Err(Error::TopicNotFound { .. }) => Vec::new(),
@@ -371,7 +374,8 @@ impl Context {
         }
     }
 
-    /// `broker` is an address, or the name of a master.
+    /// Resolves `broker`, an address or the name of a set, to an address. A name gives the set's master, or a slave if
+    /// it has no master.
     pub(crate) async fn broker_addr(&self, broker: &str) -> Result<String, Failure> {
         if broker.contains(':') {
             return Ok(broker.to_owned());

@@ -20,7 +20,7 @@ pub(crate) struct Reach {
     set_by_address: RefCell<BTreeMap<String, String>>,
     /// Why each unreached set was not reached, by set name.
     unreached: RefCell<BTreeMap<String, String>>,
-    /// The advice for an unreached set, if simply repeating the command would do harm.
+    /// Replaces the advice "Repeat the command" for an unreached set. See `set_retry_command`.
     retry_advice: RefCell<Option<String>>,
     warnings: RefCell<BTreeSet<String>>,
 }
@@ -41,7 +41,8 @@ impl Reach {
         self.warnings.take().into_iter().collect()
     }
 
-    /// Records as unreached the sets of a cluster, or of all clusters, that lack the member that is needed.
+    /// Records as unreached each set that has no master, or no registered broker, as `needs` says. Without `cluster`,
+    /// checks all clusters.
     pub(crate) fn record_unavailable_sets(
         &self,
         info: &ClusterInfo,

@@ -60,7 +60,7 @@ impl TlsKeys {
         Ok(keys)
     }
 
-    /// A misspelt value of a key in `CHOICES` would otherwise silently turn off encryption or a check.
+    /// Rejects a misspelt value of a key in `CHOICES`, which would otherwise silently turn off encryption or a check.
     fn validate_and_normalize(&mut self) -> Result<(), Failure> {
         for (key, choices) in CHOICES {
             let Some(value) = self.get(key).filter(|value| !value.is_empty()) else {

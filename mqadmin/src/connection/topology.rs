@@ -1,6 +1,6 @@
 //! Reads the clusters and their broker sets. Name servers soon forget a set that is down, so where a cluster has a
-//! catalog, the catalog decides which sets exist. A broker's copy of the catalog is used, because only administrators
-//! may read the catalog at the name servers.
+//! catalog, the catalog decides which sets exist. The catalog is read from a broker's copy, because the name servers
+//! show it only to administrators.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -74,8 +74,8 @@ impl Topology {
 
 impl CatalogView {
     /// Asks all masters concurrently for their standing, and for the catalog's list of sets. Takes the first answer
-    /// from a healthy master that follows the catalog, so that an unreachable master causes no delay. `None` if no
-    /// master that follows it answers.
+    /// from a healthy master that follows the catalog, so that an unreachable master causes no delay. Returns `None` if
+    /// no answering master follows the catalog.
     async fn read(admin: &Admin, info: &ClusterInfo, cluster: String) -> Option<Self> {
         let brokers_of =
             |set: &String| info.broker_addr_table.get(set).map(|set| &set.broker_addrs);

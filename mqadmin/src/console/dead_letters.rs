@@ -136,8 +136,8 @@ async fn letters_page(site: &Site, group: &str, fields: &Fields) -> Result<Page,
             &[&[("group", group)], &filter_params[..], &[extra_param]].concat(),
         )
     };
-    // Those buttons act only on letters stored before `now`. If the user has entered an end time, `filter_params`
-    // already has it. This parameter is then left empty, and so is omitted from the URL.
+    // The buttons for all letters act only on those stored before `now`. If the user has entered an end time,
+    // `filter_params` already has it. This parameter is then left empty, which omits it from the URL.
     let bulk_end_param = (
         "end",
         if fields.get("end").is_empty() {

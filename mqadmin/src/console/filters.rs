@@ -110,7 +110,7 @@ fn log_entries(heading: &str, notes: &[FilterNote]) -> Markup {
     }
 }
 
-/// If brokers disagree about the attachment, each variant gets its own section.
+/// The page of one attachment. If brokers disagree about it, each variant gets its own section.
 pub(super) async fn attachment_page(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let (group, topic) = (fields.required("group")?, fields.required("topic")?);
     let all = site.cx.admin.deployed_filters().await?;

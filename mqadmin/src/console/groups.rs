@@ -192,8 +192,8 @@ fn means_no_members(error: &Error) -> bool {
     matches!(error, Error::Refused { .. } | Error::GroupNotFound { .. })
 }
 
-/// One broker of every set. Asking only the sets with the group's retry topic is not enough: the group can have offsets
-/// and a lag at other sets too.
+/// The address of one broker of every set. The sets that have the group's retry topic would not be enough, because the
+/// group can have offsets and a lag at other sets too.
 async fn broker_of_each_set(cx: &Context) -> Result<Vec<String>, Failure> {
     let mut brokers = cx.list_brokers(None).await?;
     // Keep each set's first broker, which is its master if it has one.
@@ -254,7 +254,7 @@ fn lag_tiles(lag: &Lag, is_complete: bool) -> Markup {
     }
 }
 
-/// Most errors in reading data become notices, so that the rest of the page is still shown.
+/// The page of one group. Most errors in reading data become notices, so that the rest of the page is still shown.
 pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let cx = &site.cx;
     let group = fields.required("name")?;

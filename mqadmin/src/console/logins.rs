@@ -43,7 +43,8 @@ impl Logins {
         }
     }
 
-    /// Asks the brokers on every call, so that a deleted account or an old password stops working at once.
+    /// Verifies a visitor's credentials, and returns the account's `Site`. It asks the brokers on every call, so that a
+    /// deleted account or an old password stops working at once.
     pub(super) async fn site_of(
         &self,
         credentials: &BasicCredentials,

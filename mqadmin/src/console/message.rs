@@ -31,7 +31,8 @@ const MAX_HEX_BYTES: usize = 4096;
 /// The query fields that select a message.
 const MESSAGE_PARAMS: [&str; 5] = ["topic", "id", "broker", "queue", "offset"];
 
-/// An offset id matches one message. An id assigned by the producer may match several, if the message was sent again.
+/// Looks up either kind of message id. An offset id matches one message. An id assigned by the producer may match
+/// several, if the message was sent again.
 pub(super) async fn find_by_id(
     cx: &Context,
     topic: &str,

@@ -29,8 +29,8 @@ fn parse_cursor(fields: &Fields) -> Option<SortKey> {
     ))
 }
 
-/// One page of a lookup. The brokers return at most `MAX_LOOKUP_RESULTS` messages for a key; the form's other
-/// conditions and the cursor are applied here.
+/// One page of a search by key or id. The brokers return at most `MAX_LOOKUP_RESULTS` messages for a key. The form's
+/// other conditions and the cursor are applied here.
 async fn search_by_key_or_id(
     site: &Site,
     topic: &str,

@@ -287,7 +287,7 @@ pub(super) fn time(ms: i64) -> Markup {
     html! { @if ms > 0 { (text::time_or_na(ms)) } @else { "–" } }
 }
 
-/// A state, as one coloured word.
+/// A state, as one coloured word. `kind` is the colour's CSS class: `good`, `warn`, `bad` or empty.
 pub(super) fn badge(kind: &str, word: &str) -> Markup {
     html! { span class=(format!("badge {kind}")) { (word) } }
 }
@@ -301,7 +301,7 @@ pub(super) fn age(ms: i64) -> String {
     }
 }
 
-/// The main statement of a page. `kind` is `good`, `warn`, `bad` or empty, as for a badge.
+/// The main statement of a page. `kind` is as for `badge`.
 pub(super) fn banner(kind: &str, headline: &str, details: Markup) -> Markup {
     html! { section class=(format!("banner {kind}")) role="status" { h2 { (headline) } (details) } }
 }

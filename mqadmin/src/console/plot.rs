@@ -34,8 +34,8 @@ fn axis_max(highest: f64) -> f64 {
     axis_top.unwrap_or(10.0 * unit)
 }
 
-/// Three times the median interval between samples, in ms. Samples further apart are not joined by a line: the console
-/// was not running between them.
+/// The longest interval, in ms, across which two samples are joined by a line: three times the median interval. A
+/// longer one means that the console was not running.
 fn max_connected_interval_ms(times: &VecDeque<i64>) -> i64 {
     let mut steps: Vec<i64> = times
         .iter()

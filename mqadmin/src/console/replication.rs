@@ -44,7 +44,7 @@ fn state_cell(set: &BrokerSet, node: &Node) -> Markup {
             }
         };
     }
-    // Up to one second of lag counts as keeping up.
+    // A slave keeps up if it lags by no more bytes than it copies in one second.
     match (
         node.broker.lag_bytes,
         slave_status(node).map_or(0, |info| info.transferred_byte_in_second),

@@ -26,7 +26,8 @@ fn push_bounded<T>(values: &mut VecDeque<T>, value: T) {
 pub(super) struct LagHistory(BTreeMap<String, Series>);
 
 impl LagHistory {
-    /// Adds a sample. A new series first gets `previous_samples` empty values.
+    /// Adds a sample. A new series is first padded with `previous_samples` empty values, so that it lines up with the
+    /// others.
     fn add(&mut self, previous_samples: usize, current_lags: &BTreeMap<String, i64>) {
         let new_series = current_lags
             .iter()

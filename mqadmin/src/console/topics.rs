@@ -19,7 +19,7 @@ use crate::queries::ranking::{Order, SIZE_NOTE, TopicSummary, TopicTotal};
 use crate::queries::topics::{is_broker_topic, is_user_topic};
 use crate::queries::{disk, ranking};
 
-/// The query parameters are `q` (name search), `all` (include system topics) and `sort`.
+/// The list of topics. Its query parameters are `q` (name search), `all` (include system topics) and `sort`.
 pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let cx = &site.cx;
     let mut topics = cx.admin.topics().await?;
@@ -32,8 +32,8 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
     let (order, sort_links) = sorting(fields, Order::Name, "/topics", &["q", "all"])?;
     let kept_params = ["q", "all", "sort"];
     let (mut summaries, notices) = ranking::topics(cx, &topics, order, MAX_WAIT).await;
-    // Name servers also list topics that the account may not see, and brokers return no totals for those, so hide the
-    // rows without totals. If there are error notices, keep all rows, because an error may be why totals are missing.
+    // Hide the rows without totals: name servers also list topics that the account may not see, and brokers return no
+    // totals for those. After an error, keep all rows, because the error may be why totals are missing.
     summaries.retain(|row| row.total.is_some() || !notices.is_empty());
     let (page_rows, pager) = paginate(&summaries, fields, "/topics", &kept_params);
     let table = Table::of(page_rows)
@@ -90,7 +90,7 @@ fn summary_tiles(total: &TopicTotal, summary: Option<&TopicSummary<'_>>) -> Mark
     }
 }
 
-/// Errors in reading lags, sizes or messages become notices, so that the rest is still shown.
+/// The page of one topic. Errors in reading lags, sizes or messages become notices, so that the rest is still shown.
 pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let cx = &site.cx;
     let topic = fields.required("name")?;

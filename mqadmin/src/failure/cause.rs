@@ -57,7 +57,8 @@ impl Cause {
                 remark,
                 ..
             } if remark.contains("AclException: User:") => Some(Self::UserDenied),
-            // A denial. Errors of user management have the same code, and are told apart by the prefix `USER_REMARK`.
+            // Access was denied. An error of user management has the same code, so it is excluded by its prefix
+            // `USER_REMARK`.
             Error::Refused { remark, .. }
                 if is_denied(error) && !remark.starts_with(USER_REMARK) =>
             {

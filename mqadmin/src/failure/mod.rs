@@ -195,7 +195,7 @@ pub(crate) fn cannot(verb: &str, path: impl Display) -> impl FnOnce(std::io::Err
     move |error| Failure::io(format!("cannot {verb} {path}"), error)
 }
 
-/// Except in plain mode, appends the response code as RocketMQ's `mqadmin` does.
+/// The text of a client error. Except in plain mode, it ends with the response code, as in RocketMQ's `mqadmin`.
 fn describe_client_error(error: &Error) -> String {
     if dialect::is_plain_mode() {
         return wording::without_next_attempt(&wording::plain(error));

@@ -45,7 +45,7 @@ impl<'r> Reset<'r> {
         }
     }
 
-    /// An empty `target` means all brokers of the topic.
+    /// Resets the offsets at the brokers of `target`, or at all brokers of the topic if no target is given.
     pub(crate) async fn run(self, cx: &Context, target: &Target) -> Result<ResetOutcome, Failure> {
         let Self {
             group,
@@ -54,8 +54,9 @@ impl<'r> Reset<'r> {
             force,
             for_cpp,
         } = self;
-        // In the suggested retry, `SET` stands for an unreached set. Naming the set avoids resetting the others again.
-        // Replacing "latest" with the current time avoids skipping messages that arrive in between.
+        // Prepare the command that is suggested if a set is not reached. `SET` stands for that set, so that the others
+        // are not reset again. "Latest" becomes the current time, so that the retry does not skip messages that arrive
+        // in between.
         let time = if timestamp == times::LATEST {
             text::now_ms()
         } else {

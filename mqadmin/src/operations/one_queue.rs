@@ -24,8 +24,8 @@ pub(crate) struct OffsetChange {
 pub(crate) struct Position<'p> {
     pub(crate) group: &'p str,
     pub(crate) queue: MessageQueue,
-    /// The offsets that count as the group's position: from its committed offset to the offset of its next message.
-    /// They differ if the messages in between do not match its filter, or have expired.
+    /// The offsets that count as the group's position: from its committed offset to the offset of its next message. The
+    /// two ends differ if the messages in between do not match its filter, or have expired.
     current: RangeInclusive<i64>,
     /// The queue's minimum and maximum offsets.
     pub(crate) bounds: RangeInclusive<i64>,

@@ -54,8 +54,8 @@ pub(super) async fn consumed_in_order(
     Ok(topics)
 }
 
-/// Warns about each ordered topic whose keys would move. Call it before the write permission of these masters is
-/// changed.
+/// Warns about each ordered topic whose keys would move if these masters gained or lost their write permission. Call it
+/// before that change.
 pub(crate) async fn warn_if_permission_moves_keys(
     cx: &Context,
     masters: &[String],

@@ -163,7 +163,7 @@ pub(crate) fn has_ignored_exponential_settings(policy: &RetryPolicy) -> bool {
     policy.kind.is_none() && policy.exponential.is_some()
 }
 
-/// Used by all commands except `apply`.
+/// Warns about the risks of a change to a group. Used by all commands except `apply`.
 pub(crate) fn warn_of_group_risks(cx: &Context, before: Option<&FullGroup>, after: &FullGroup) {
     for risk in Risk::of_group(before, after) {
         cx.reach.warn(format!("group {}: {risk}", after.group_name));

@@ -1,5 +1,5 @@
 //! Detects changes that shorten message retention, such as a lower `reserve.time` attribute of a topic. On a terminal
-//! and in a dry run, shows the resulting time and how many messages that would delete.
+//! and in a dry run, shows the new retention and how many messages the change would delete.
 
 use std::collections::BTreeMap;
 

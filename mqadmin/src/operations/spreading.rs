@@ -12,7 +12,7 @@ use crate::queries::by_name::{NamedConfig, find};
 
 /// A topic or group as the masters have it before a change.
 pub(super) struct Copies<T> {
-    /// By the address of each master that is to be changed.
+    /// The copy at each target, by the master's address.
     at_targets: BTreeMap<String, Result<Option<T>, Error>>,
     /// A copy from another set of the cluster. Read only if no target has one.
     pub(super) copy_outside_target: Option<T>,
@@ -104,8 +104,9 @@ impl<T: NamedConfig> Copies<T> {
                     .or_insert_with(|| value.clone());
             }
         }
-        // If this master lacks a key but other sets still have it, drop its removal. A command that missed a set can
-        // thus be repeated. If no set has the key, it may be mistyped, so keep the removal for the broker to reject.
+        // Drop the removal of a key that this master lacks but other sets still have. The master would reject it, and a
+        // command that missed a set could not be repeated. If no set has the key, it may be mistyped, so keep the
+        // removal for the broker to reject.
         changes.retain(|prefixed_key, _| {
             let Some(key) = prefixed_key.strip_prefix('-') else {
                 return true;

@@ -153,9 +153,9 @@ impl TopicUpdate<'_> {
         topic
     }
 
-    /// A patch starts from the copy at `addr`, or else from any other copy. A full update starts from the defaults. The
-    /// exception is a priority topic that exists only at other sets, which starts from their copy: each queue is one
-    /// priority, so all sets need the same number of queues.
+    /// The new configuration for the master at `addr`. A patch starts from its copy, or else from any other copy. A
+    /// full update starts from the defaults. The exception is a priority topic that exists only at other sets, which
+    /// starts from their copy: each queue is one priority, so all sets need the same number of queues.
     fn planned(&self, copies: &Copies<FullTopic>, addr: &str) -> Result<TopicConfig, Error> {
         let base = if self.patch {
             copies.at(addr)?.or(copies.any_copy())
@@ -372,8 +372,8 @@ impl TopicUpdate<'_> {
     }
 
     /// Decides what to do with the order configuration; `None` leaves it alone. `adds_sets` means that an existing
-    /// topic is extended to further sets. If the name servers would refuse the step, fails now, before the topic is
-    /// changed.
+    /// topic is extended to further sets. If the name servers would refuse the step, this fails now, before the topic
+    /// is changed.
     async fn plan_order_step(
         &self,
         cx: &Context,

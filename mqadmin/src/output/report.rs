@@ -194,7 +194,8 @@ impl Report {
         &self.failures
     }
 
-    /// `one_line` writes JSON without line breaks, for commands that print many documents.
+    /// Renders the report as text or JSON. `one_line` writes JSON without line breaks, for commands that print many
+    /// documents.
     pub(crate) fn to_string_in(&self, form: OutputFormat, one_line: bool) -> String {
         if self.is_already_printed {
             return String::new();

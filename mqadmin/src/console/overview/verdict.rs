@@ -1,5 +1,5 @@
-//! The health banner of the web console's home page. It lists the problems of servers and consumer groups that the page
-//! has just read, and the findings of the last background diagnosis.
+//! The health banner of the web console's home page. It lists the current problems of servers and consumer groups, and
+//! the findings of the last background diagnosis.
 
 use std::collections::BTreeMap;
 

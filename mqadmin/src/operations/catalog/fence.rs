@@ -22,8 +22,9 @@ pub(crate) enum Fence {
     Down,
 }
 
-/// Records the fence in the catalog. If `catalog` is given, fails unless the catalog has that id. Only the id tells the
-/// two sites apart: they have the same `--key` and cluster name, and may have had the same address.
+/// Records the fence in the catalog. If `catalog` is given, fails unless the catalog has that id, so that the wrong
+/// site is not changed. Only the id tells the old site from the new one: they have the same `--key` and cluster name,
+/// and may have had the same address.
 pub(crate) async fn set_fence(
     cx: &Context,
     cluster: &str,

@@ -133,7 +133,7 @@ impl Init<'_> {
             .await
         {
             match answer {
-                // Skip a set that does not answer. `refuse_absent_sets` checks for those before a catalog is written.
+                // Skip a set that does not answer. `refuse_absent_sets` fails on it later, before a catalog is written.
                 Err(failure) if failure.is_unanswered() => {}
                 answer => sets.extend(answer?),
             }
@@ -361,8 +361,9 @@ impl InitSnapshot {
         ))
     }
 
-    /// Rebuilds the entries from the copy at the set `newest`, or from the name servers' catalog if that is newer. The
-    /// settings of sets without any copy are merged in. For the other sets, differences are only recorded.
+    /// Rebuilds the entries from the copy at the set `newest`, or from the name servers' catalog if that is newer. A
+    /// set without a copy has its settings merged in. A set with a copy adds nothing, and only its differences are
+    /// recorded.
     fn rebuild(&self, newest: &Candidate, prefer: &[String]) -> Result<(Origin, Merge), Failure> {
         let (source, mut values) = match &self.catalog {
             Some(remaining)

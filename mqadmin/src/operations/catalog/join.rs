@@ -1,7 +1,7 @@
 //! `cluster join`: merges a set's local settings into the catalog, and then admits the set at the resulting version.
 //!
-//! `cluster init` builds a new catalog from all sets at once instead. It then calls `admit_with_late_changes` for a
-//! cluster's first catalog, or `admit` for a rebuilt one.
+//! `cluster init` uses only the admission from this file, because it builds a new catalog from all sets at once. It
+//! calls `admit_with_late_changes` for a cluster's first catalog, and `admit` for a rebuilt one.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

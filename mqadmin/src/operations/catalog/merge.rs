@@ -302,8 +302,8 @@ impl<'v> SourceValue<'v> {
         matches!(Kind::split(self.key), Some((Kind::Topic, name)) if has_placements(name))
     }
 
-    /// Whether this is a group with default settings. Brokers create such groups automatically, so it says nothing
-    /// about an operator's intent.
+    /// Whether this is a group with default settings. Brokers create such groups automatically, so such a group says
+    /// nothing about an operator's intent.
     pub(super) fn is_default_group(&self) -> bool {
         self.kind() == Some(Kind::Group) && *self.value == GroupEntry::default().encode()
     }

@@ -45,8 +45,8 @@ pub(crate) async fn change_setting(
     })
 }
 
-/// Reads the catalog and proposes the edits, unless this is a dry run. Retries after a conflict with a concurrent
-/// change.
+/// Reads the catalog, lets `edit` fill in the edits, and proposes them unless this is a dry run. Starts again after a
+/// conflict with a concurrent change.
 pub(crate) async fn edit_catalog(
     cx: &Context,
     cluster: &str,

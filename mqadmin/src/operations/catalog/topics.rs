@@ -104,8 +104,8 @@ impl PlacedTopic {
             .collect()
     }
 
-    /// Groups the sets into requests by their new placement. Sets whose placement stays the same are omitted, so that
-    /// the requests cannot overwrite a concurrent change there.
+    /// Groups the sets by their new placement, so that each group needs one request. Sets whose placement stays the
+    /// same are omitted, so that the requests cannot overwrite a concurrent change there.
     fn group_into_requests<'p>(&self, planned: &'p PlannedConfigs) -> Vec<Vec<&'p str>> {
         let mut requests = BTreeMap::<_, Vec<_>>::new();
         for (set, topic) in planned {

@@ -201,8 +201,8 @@ async fn plan(
     Ok(moves)
 }
 
-/// The stopped sets on which topics would depend after the drain. For each topic that can now be written only at `set`,
-/// these are its other writable sets.
+/// The stopped sets on which topics would depend after the drain. If `set` is the only running set that takes a topic's
+/// sends, the topic's other writable sets are included.
 fn stopped_alternative_sets<'s>(
     session: &Session<'_>,
     set: &str,
@@ -261,8 +261,8 @@ impl Planner<'_> {
         let mut change = TopicMove::new(session, topic, entry, to, pauses)?;
         let resize = &mut change.resize;
         resize.for_set = Some(set.to_owned());
-        // The interrupted run went in the opposite direction, for example a drain that this resume undoes. So this
-        // command wants that run's `from`. With `Aborting`, the move ends at `from` instead of `to`.
+        // The interrupted run went in the opposite direction, for example a drain that this resume undoes. The step
+        // `Aborting` makes the move end at `from`, the placements before that run.
         if unfinished.is_some()
             && !direction.is_goal_reached(set, &resize.to)
             && direction.is_goal_reached(set, &resize.from)
@@ -274,7 +274,8 @@ impl Planner<'_> {
                 resize.step = ResizeStep::Switched;
             }
             // This is a new move, and the set is inactive. Producers see no write queues there, even if
-            // `updateTopic -c` has configured some. So record 0 in `from`, the state to which an abort would return.
+            // `updateTopic -c` has configured some. So record 0 write queues in `from`, the state to which an abort
+            // would return.
             if unfinished.is_none() && !session.is_active(set) {
                 resize
                     .from

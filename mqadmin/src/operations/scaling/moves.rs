@@ -254,7 +254,7 @@ impl Session<'_> {
             self.wait_for_clients(self.args.route_wait, "producers to fetch the new routes")
                 .await?;
             // Store the key mappings again. If this command has taken the resize over, the earlier command may have
-            // overwritten them since. If they were unchanged, the routes are final. Otherwise wait once more.
+            // overwritten them since. If none had to be corrected, the routes are final. Otherwise wait once more.
             if !self.store_key_mappings(moves).await? {
                 return Ok(());
             }
@@ -481,7 +481,7 @@ impl Session<'_> {
                 let mut entry: TopicEntry = self
                     .get(&topic_move.topic)?
                     .ok_or_else(|| concurrent_change_error(&topic_move.topic))?;
-                // If this run does not own the entry, its resize must have ended at this move's target.
+                // An entry that this run no longer owns is accepted only if its resize has ended at this move's target.
                 if self.owns(&entry) {
                     edit(topic_move, &mut entry);
                     edits.set(&topic_move.topic, &entry);

@@ -112,8 +112,8 @@ async fn find_covering_queue_count(
     Ok(queues)
 }
 
-/// Counts the unconsumed messages at the set. `first_queues` maps each topic to count to the lowest queue id to count;
-/// `None` counts everything.
+/// Counts the unconsumed messages at the set. `first_queues` restricts the count to its topics, each from the given
+/// queue id on. `None` counts everything.
 async fn count_remains(
     session: &Session<'_>,
     set: &str,

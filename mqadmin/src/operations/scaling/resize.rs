@@ -313,8 +313,8 @@ async fn run(session: &Session<'_>, change: TopicMove) -> Result<Resized, Failur
     Ok(Resized { change, remains })
 }
 
-/// Removes the old queues once they are consumed. It waits for this only if every group with messages left has
-/// connected consumers. Otherwise keeps the queues, and returns what is left in them.
+/// Removes the old queues once they are consumed, and waits for that as long as every group with messages left has
+/// connected consumers. Otherwise it keeps the queues, and returns what is left in them.
 async fn remove_old_queues(
     session: &Session<'_>,
     change: &TopicMove,

@@ -13,7 +13,7 @@ use super::session::{Session, concurrent_change_error};
 use crate::failure::Failure;
 use crate::queries::remains::summary;
 
-/// Returns the messages that were given up.
+/// Retires the set, and returns the messages that were given up.
 pub(crate) async fn retire(
     mut session: Session<'_>,
     set: &str,

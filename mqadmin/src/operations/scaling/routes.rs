@@ -109,7 +109,7 @@ pub(super) async fn store_order_configs(
     Ok(has_changed)
 }
 
-/// Waits until the route of each topic has just these queues for producers.
+/// Waits until each topic's route has exactly the given write queues, at every working name server.
 pub(super) async fn wait_for_routes(
     session: &Session<'_>,
     topics: &BTreeMap<&str, WriteQueues<'_>>,

@@ -107,8 +107,8 @@ impl ClusterState {
             .iter()
             .map(|server| server.group_size)
             .max()?;
-        // `minimq node` processes know all their peers, so count among the nodes if they run name servers. Otherwise
-        // only the name servers that `mqadmin` was given are known.
+        // Count the lost voters among the nodes, if these run name servers: a `minimq node` process knows all its
+        // peers. Otherwise only the name servers that `mqadmin` was given are known.
         let lost = if self.nodes().any(|node| node.name_server_addr().is_some()) {
             self.nodes().filter(|node| node.has_lost_vote()).count()
         } else {
@@ -133,7 +133,7 @@ fn lack_majority(name_servers: &[NameServer]) -> bool {
         .filter(|server| server.elections != Elections::Unknown)
         .peekable();
     // The majority is lost if each voter either knows no leader, or belongs to a group of which at least half is
-    // unreachable. The second test is needed because a survivor still reports its old leader for some seconds.
+    // unreachable. The second test is needed because a surviving voter still reports its old leader for some seconds.
     voters.peek().is_some()
         && voters.all(|server| {
             server.elections == Elections::NoLeader
