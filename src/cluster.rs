@@ -178,8 +178,8 @@ impl ClusterBuilder {
             .spawn(move || run(&self, &path, started_tx, commands_rx))
             .map_err(ClusterError::Threads)?;
         let addresses = started_rx.await.unwrap_or(Err(ClusterError::Ended));
-        // Build the `Cluster` before checking for an error, so that its `Drop` joins the thread before the folder is
-        // removed.
+        // Build the `Cluster` before checking for an error, so that after a failed start its `Drop` joins the thread
+        // before the folder is removed.
         let mut cluster = Cluster {
             addresses: Addresses::default(),
             folder,

@@ -381,7 +381,8 @@ fn start(options: &Options) -> Result<(), String> {
     })
 }
 
-/// Prints which addresses clients get in their routes. A cluster behind a port mapping cannot tell whether they work.
+/// Prints which addresses clients get in their routes. The user must check them, because a cluster behind a port
+/// mapping cannot.
 fn explain_addresses(cluster: &Cluster, advertised: Option<String>) {
     if let Some((_, port)) = cluster.proxy().and_then(|proxy| proxy.rsplit_once(':')) {
         match advertised {

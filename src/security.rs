@@ -52,9 +52,9 @@ impl Security {
         security
     }
 
-    /// Called if the name servers keep a catalog, which includes passwords. They must then have access control whenever
-    /// the brokers do, so this enables it, or fails if it cannot. Returns the name servers' settings for ACL 2.0 users,
-    /// or `None` if users are disabled.
+    /// Enables access control at the name servers if the brokers have it, or fails if that is impossible. Name servers
+    /// that keep a catalog need this, because it includes passwords. Returns the name servers' settings for ACL 2.0
+    /// users, or `None` if users are disabled.
     pub(crate) fn protect_name_servers(
         &mut self,
         first_broker: &BrokerConfig,

@@ -25,8 +25,8 @@ pub(super) struct BrokerPlan<'a> {
 }
 
 impl<'a> BrokerPlan<'a> {
-    /// The plan for broker 0, without name servers or metrics port. It serves for reading settings before any server
-    /// has started.
+    /// The plan for broker 0, without name servers or metrics port. It is used to read settings before any server has
+    /// started.
     pub(super) fn first(folder: &'a Path) -> Self {
         Self {
             folder,
@@ -104,8 +104,8 @@ impl ClusterBuilder {
             setting("traceTopicEnable", true),
             setting("autoDeleteUnusedStats", true),
             setting("metricsPromExporterPort", plan.metrics_port),
-            // A development machine's disk may be nearly full. So the brokers ignore the percentage in use. The cluster
-            // only requires a minimum of free space when it starts.
+            // A development machine's disk may be nearly full, so the brokers ignore the percentage in use. Instead,
+            // the cluster requires a minimum of free space when it starts.
             setting("diskSpaceWarningLevelRatio", 100),
             setting("diskSpaceCleanForciblyRatio", 100),
             setting("brokerRole", role),

@@ -17,8 +17,8 @@ use crate::security::Security;
 
 /// Marks a data folder that has a catalog. Every later start then enables catalog storage in the name servers.
 const MARKER_FILE: &str = "has-catalog";
-/// How long the start waits for brokers to apply the catalog. It exceeds the default of `catalogWaitMillis`, the
-/// brokers' own limit, which can be configured to be endless.
+/// How long the start waits for brokers to apply the catalog. It exceeds the default of the brokers' own limit,
+/// `catalogWaitMillis`. The start needs a limit too, because that key can be set to wait forever.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Whether a start gives the cluster a catalog. A data folder that has one always keeps it.
@@ -126,8 +126,9 @@ impl ClusterBuilder {
             return Ok(());
         }
         let Security { tls, account, .. } = self.security()?;
-        // If the only master's settings do not come from the existing catalog (`Outside`), it was restored from a
-        // backup. No other broker depends on the catalog, so let it join with its restored settings.
+        // `Outside` means that the master's settings do not come from the existing catalog. If it is the only master,
+        // it was restored from a backup. No other broker depends on the catalog, so let it join with its restored
+        // settings.
         let is_restored = self.catalog == CatalogMode::InNewFolder
             && self.brokers == 1
             && memberships == [CatalogMembership::Outside];

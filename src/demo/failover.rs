@@ -16,7 +16,7 @@ use crate::name_servers;
 use crate::ports::Ports;
 
 const TOPIC: &str = "DemoFailover";
-/// How long the application sends before the kill, and after it can send again.
+/// How long the application sends before the kill, and again after the failover.
 const SEND_DURATION: Duration = Duration::from_secs(2);
 /// Limit for each wait. A failover normally takes under 2 s.
 const TIMEOUT: Duration = Duration::from_secs(60);

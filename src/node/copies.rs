@@ -32,7 +32,7 @@ impl<'s> CopiesAdjuster<'s> {
         }
     }
 
-    /// Changes the number of copies if that is due. An error needs an operator's attention. Cancel safe.
+    /// Changes the number of copies if that is due. Returns a problem if an operator has to act. Cancel safe.
     pub(super) async fn adjust(
         &mut self,
         servers: &Roles<'_>,

@@ -21,7 +21,8 @@ const LOG_FOLDER: &str = "commitlog";
 const FILE_HEADER: &str =
     "# Written by minimq node: whose folder this is, and on how many disks a message must be.\n";
 
-/// Keeps a plain `minimq` from opening a node's folder. It would accept messages without replication or access control.
+/// Keeps a plain `minimq` from opening a node's folder, where it would accept messages without replication or access
+/// control.
 pub(crate) fn refuse_folder_of_node(folder: &Path) -> Result<(), String> {
     match folder.join(NODE_FILE).exists() {
         true => Err(format!(
@@ -173,8 +174,9 @@ impl NodeFolder {
             record.write(&folder.path)?;
         }
         // With `--key`, access control is on, but the first user is added only after the broker has started. A
-        // returning broker that finds no users file concludes that its users are lost. So create an empty file. The
-        // exception is a revision file, which shows that users were replicated here before: then they really are lost.
+        // returning broker that finds no users file concludes that its users are lost. So create an empty file. But do
+        // not create it if a revision file shows that users were replicated here before, because then they really are
+        // lost.
         let users = folder.users_folder().join(USERS_FILE);
         if options.key.is_some()
             && !users.exists()

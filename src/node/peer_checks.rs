@@ -59,8 +59,8 @@ impl<'s> PeerChecker<'s> {
         Ok(Self { settings, client })
     }
 
-    /// Warns if another set advertises an address, and this node's `address` (from `--advertise`) is missing or the
-    /// same. The other set's classic clients would then get no route for any topic with queues at this node's set.
+    /// Warns if another set uses `--advertise`, while this node advertises no `address` or the same one. The other
+    /// set's classic clients would then get no route for any topic with queues at this node's set.
     pub(super) async fn warn_of_address_conflict(&self, address: Option<&str>) {
         let topology = &self.settings.topology;
         if topology.is_in_first_set() {

@@ -158,9 +158,8 @@ impl<'s> ReadinessMonitor<'s> {
     fn why_no_route(&self, roles: &Roles<'_>, running: &Running) -> Option<String> {
         let (name_server, set) = (roles.name_server.as_ref()?, &self.settings.topology.set);
         let config = running.broker.config.get();
-        // If topics can be auto-created, the route of the auto-creation template topic is required too. Look for that
-        // topic in the replicated topic table, because the master's `autoCreateTopicEnable` may differ from this
-        // node's.
+        // If topics can be auto-created, their template topic needs a route too. Look for that topic in the replicated
+        // topic table, because the master's `autoCreateTopicEnable` may differ from this node's.
         let auto_create_topic =
             Some(AUTO_CREATE_TOPIC).filter(|topic| running.broker.topics.contains(topic));
         (!name_server.routes_to(&config.broker.broker_cluster_name, set, auto_create_topic)).then(|| {

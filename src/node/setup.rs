@@ -156,7 +156,7 @@ impl<'s> Setup<'s> {
             )
             .await?
             {
-                // Info level suffices: each node reports for itself if its set has not joined the catalog.
+                // Info level suffices, because a node whose set has not joined the catalog reports that itself.
                 tracing::info!("{warning}");
             }
             self.last_init = Some(Instant::now());

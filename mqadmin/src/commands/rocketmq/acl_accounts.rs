@@ -166,7 +166,7 @@ async fn brokers_to_change(
     Ok((brokers, warnings))
 }
 
-/// `line_prefix` begins the line that is printed for each broker.
+/// Applies `change` at each targeted broker. `line_prefix` begins the line that is printed for each.
 async fn change_rules(
     cx: &Context,
     target: &Target,

@@ -355,8 +355,8 @@ pub(crate) async fn update_config(cx: &Context, args: &UpdateBrokerConfigArgs) -
         .broker
         .as_ref()
         .is_some_and(|broker| broker.contains(':'));
-    // The slaves to update are looked up in `members`. A new retention time always goes to the slaves too, because a
-    // failover would otherwise undo it. But a broker given by its address is changed alone.
+    // `members` stays empty unless the slaves are to be updated too. They always get a new retention time, because a
+    // failover would otherwise undo it. The exception is a broker given by its address, which is changed alone.
     let members = if args.update_all_broker || is_retention_time && !is_given_by_address {
         cx.list_brokers(None).await?
     } else {

@@ -101,7 +101,7 @@ pub(crate) async fn set_mode_at(
         .with_failures(failures))
 }
 
-/// The waiting and in-flight messages per queue of a group in receive mode, which other commands print.
+/// The columns in which `consumerProgress` shows the waiting and in-flight messages of a group in receive mode.
 pub(super) const COLUMNS: &[Column<ReceivedQueue>] = &[
     ("#Topic", "topic", |received| {
         plain_cell(&*received.queue.topic)

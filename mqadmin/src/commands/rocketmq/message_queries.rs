@@ -1,6 +1,6 @@
 //! The `queryMsgBy…` commands: find messages by id, key or offset, and show which groups have consumed them (their
-//! "tracks"). "Broker's id" means the offset id. The producer's id, RocketMQ's "unique key", is looked up in a topic's
-//! index.
+//! "tracks"). In this file, a *broker's id* is a message's offset id. A *producer's id* is RocketMQ's "unique key", and
+//! is looked up in a topic's index.
 
 use std::fmt;
 use std::str::FromStr;
@@ -229,7 +229,7 @@ fn refuse_display_options(display: &BodyDisplay) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Also writes the file of `--bodyFile`.
+/// Adds the message to `report`, and writes its body to the file of `--bodyFile`.
 fn describe_with_body(display: &BodyDisplay, report: Report, message: &Delivery) -> Outcome {
     let body = message.body();
     let mut body_text = String::new();
@@ -414,8 +414,8 @@ async fn find_by_any_id(
     let may_be_producer_id = id.len() >= 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
     let topics = match args.topic.as_deref() {
         Some(topic) => vec![topic.to_owned()],
-        // Do not search all topics if the id cannot be a producer's id. Nor if the error has a response code: a broker
-        // has then answered at the id's address, so the id was a broker's.
+        // Do not search all topics if the id cannot be a producer's id, or is known to be a broker's. That is known if
+        // the error has a response code, because a broker has then answered at the address in the id.
         None if !may_be_producer_id || offset_id_error.code().is_some() => {
             return Err(offset_id_error.into());
         }

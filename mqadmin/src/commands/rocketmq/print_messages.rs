@@ -264,7 +264,7 @@ fn check_consume(args: &ConsumeMessageArgs) -> Result<(), Failure> {
     if end.is_some_and(|end| end > now) {
         return refuse("Please set the endTimestamp before now!");
     }
-    // A negative end is the sentinel for "latest".
+    // A negative end stands for "latest".
     if let (Some(begin), Some(end)) = (begin, end)
         && begin > end
         && end >= 0

@@ -147,7 +147,7 @@ pub(crate) async fn progress(cx: &Context, args: &ConsumerProgressArgs) -> Outco
             })
             .columns(&pop_queues, consume_mode::COLUMNS);
     }
-    // Plain mode applies only when `group describe` calls this function. That command prints the totals itself.
+    // In plain mode the caller is always `group describe`, which prints the totals itself.
     if dialect::is_plain_mode() {
         return Ok(report.with_json(json));
     }
