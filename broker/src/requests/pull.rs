@@ -159,12 +159,12 @@ fn poll_timeout(header: &PullMessageRequest<'_>, config: &BrokerConfig) -> Durat
     Duration::from_millis(timeout_ms.clamp(0, MAX_POLL_TIMEOUT_MS) as u64)
 }
 
-/// Whether this is a slave that must not serve the group. That is so if it has yet to catch up with its master, or
-/// knows that the group has to follow a seek. It is also so if the slave may have fallen behind again, and forwards the
-/// group's offset commits to the master.
+/// Whether this is a slave that must not serve the group. It must not if it has yet to catch up with its master, or if
+/// the group has to follow a seek. Nor must it serve if it may have fallen behind again while it forwards the group's
+/// commits to the master.
 ///
-/// The master may have deleted and recreated the topic without this slave's knowledge. An offset from the old topic,
-/// committed at the master, would make the group skip messages of the new topic.
+/// A slave that is behind may not know that the master has deleted and recreated the topic. An offset from the old
+/// topic, committed at the master, would make the group skip messages of the new topic.
 fn must_withhold_messages(cx: &RequestContext<'_, '_>, plan: &PullPlan) -> bool {
     let broker = cx.broker;
     let is_behind = broker.log.has_yet_to_catch_up()

@@ -346,8 +346,8 @@ pub(crate) fn acknowledge_batch(
         let batch = BatchAckRequest::from_json(&request.body)
             .map_err(|error| Refusal::error(error.to_string()))?;
         let mut by_worker = BTreeMap::<_, Vec<DeliveryHandle>>::new();
-        // Decode at most one handle more than allowed. Afterwards, a budget of 0 means that the request has too many
-        // handles, and an untouched budget that it has none.
+        // Decode at most one handle more than allowed. If the budget reaches 0, the request has too many handles. If
+        // the budget stays untouched, the request has none.
         let mut handle_budget = MAX_ACKS_PER_REQUEST + 1;
         for item in &batch.acks {
             let group_and_topic = (&*item.group, &*item.topic);
@@ -375,8 +375,8 @@ pub(crate) fn acknowledge_batch(
                 "the request names no message",
             )),
             _ => {
-                // Count the decoded handles against the memory limit. The request is far smaller, since it has one bit
-                // for each message.
+                // Count the decoded handles against the memory limit. The request's own size would be far too low,
+                // since it has one bit for each message.
                 let bytes = by_worker
                     .values()
                     .map(|handles| size_of_val(&**handles))

@@ -51,10 +51,10 @@ pub(super) fn count(broker: &Arc<Broker>, request: &Command) -> Handled {
                 .get(topic)
                 .map_or(is_whole_set, |first_queue_id| queue_id >= *first_queue_id)
         };
-        // The second call of `extend_census` adds only the waiting messages that were stored since the first.
-        //
         // A message may move during the count: from a delay queue to its topic, back to a delay queue as a retry, and
-        // to the dead letters. Counting in that same order may see a message twice, but cannot miss it.
+        // to the dead letters. Counting in that same order may see a message twice, but cannot miss it. That is why
+        // `extend_census` is called twice. The second call adds only the messages that have begun to wait since the
+        // first.
         let mut internal_counts = Census::default();
         wait_for_dispatch(broker)?;
         broker

@@ -76,7 +76,7 @@ fn check_broadcasters_follow(broker: &Broker, name: &str) -> Result<(), Refusal>
     let group = broker.clients.group(name);
     let polling = group.filter(|group| group.consume_type == Some(ConsumeType::ConsumeActively));
     let mut members = polling.iter().flat_map(|group| &group.members);
-    // Only our client names the version of its library.
+    // Only mini-MQ's own client names the version of its library, and it does follow the notice.
     match members.find(|member| member.library_version.is_none()) {
         Some(member) => Err(Refusal::error(format!(
             "group {name} broadcasts, and its member {} polls with offsets of its own, which no broker can move: let \
@@ -233,8 +233,8 @@ pub(crate) fn reset(broker: &Arc<Broker>, command: &Command) -> Result<PendingRe
         check_broadcasters_follow(broker, group)?;
         PendingChange::NONE
     } else if members.is_empty() && only_queue.is_none() {
-        // After this answer, tools store the offsets themselves. It is not given for a single queue, where RocketMQ's
-        // tools would take it for a failure.
+        // When tools get this error, they store the offsets themselves. For a single queue, RocketMQ's tools would take
+        // it for a failure, so the broker seeks instead.
         return Err(Refusal::new(
             response::CONSUMER_NOT_ONLINE,
             format!(

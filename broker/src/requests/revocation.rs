@@ -17,8 +17,8 @@ use crate::services::Broker;
 use super::clients::on_consumer_left;
 use super::context::{RequestContext, reserve_request_bytes, success};
 
-/// A request that was authorised just before the access rules changed may start its long poll just after the check of
-/// all clients. So the check of all clients is repeated after this time.
+/// A request may be authorised just before the access rules change, but start its long poll only after all clients were
+/// checked. So that check is repeated after this time.
 const RECHECK_DELAY: Duration = Duration::from_millis(500);
 const MAX_WATCH_MS: u64 = 600_000;
 

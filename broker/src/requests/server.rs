@@ -148,8 +148,8 @@ impl Service for BrokerService {
         }
         let rights = match access::check(&self.broker, session.source(), &command) {
             Ok(rights) => rights,
-            // Admin tools send a change of users to each replica, so a repeat may still be signed with a password that
-            // the change has replaced. Let it through; its handler checks the rights again.
+            // Admin tools send a change of users to each replica. The repeated request may still be signed with a
+            // password that the change has replaced. Let that request through; its handler checks the rights again.
             Err(_) if users::may_be_repeat(&self.broker, &command) => Rights::UNLIMITED,
             Err(refusal) => return answers.answer(command.id(), refusal.to_answer(command.id())),
         };

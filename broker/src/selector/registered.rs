@@ -263,8 +263,8 @@ impl RegisteredFilters {
     pub(crate) fn register_from_journal(&self, group: &str, subscription: &SubscriptionData) {
         let mut topics = self.topics.write();
         if version_of(&topics, group, subscription) < Some(subscription.sub_version) {
-            // The filter is born at the time of the newest message, since the bits computed so far do not include this
-            // filter. Use at least 1, because a `dead_time` of 0 means alive.
+            // The filter's `born_time` is the store time of the newest message, since the bits computed so far do not
+            // include this filter. Use at least 1, because a `dead_time` of 0 means alive.
             let newest_ms = self.newest_ms.load(Ordering::SeqCst).max(1);
             self.register(&mut topics, group, subscription, newest_ms);
             if let Some(registered) = topics

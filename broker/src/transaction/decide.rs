@@ -68,8 +68,8 @@ impl HalfMessageInfo {
         if (rules.start_ms..=rules.now_ms).contains(&self.stored_ms) {
             return Decision::EndRound;
         }
-        // A negative age means that the message was stored under a clock that was ahead. Requeue it: its copy ages by
-        // this broker's clock, and does not block later messages.
+        // A negative age means that the message was stored under a clock that was ahead. Requeue it, so that it does
+        // not block later messages. The age of its copy is then measured by this broker's clock.
         if age_ms < 0 {
             return Decision::Requeue;
         }

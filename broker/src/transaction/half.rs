@@ -22,7 +22,7 @@ use super::end::rollback_properties;
 
 /// The id of the only queue in each of the internal topics for half messages, op messages and discarded half messages.
 pub(super) const QUEUE: i32 = 0;
-/// How long a commit or rollback waits for the newest half messages to be indexed in their consume queue.
+/// How long a commit or rollback waits for the newest half messages to be dispatched.
 const DISPATCH_WAIT: Duration = Duration::from_secs(2);
 const OP_TAG: &str = "d";
 /// A property of a half message's copy: the transaction's start time, if that differs from the message's born time.
@@ -113,7 +113,7 @@ pub(super) fn find_copy_of_deleted_half(
     let store = &transactions.store;
     let waiting = queue.waiting_offsets(transactions.log.tables());
     // A half message leaves `waiting` as soon as a check has appended its copy to the log, but the copy enters
-    // `waiting` only when it is indexed in the consume queue. So also search the offsets that are not indexed yet.
+    // `waiting` only when it is dispatched. So also search the offsets that are not dispatched yet.
     let next_offset = store
         .log_store()
         .next_queue_offset(name::TRANS_HALF_TOPIC, QUEUE);

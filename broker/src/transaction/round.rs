@@ -13,7 +13,7 @@
 //! * A round in which no producer is connected does not count as a check either, until the message is older than
 //!   `transactionWaitForProducerMillis`.
 //! * Ending a half message also ends its copies.
-//! * Half messages outlive retention: a move-only round copies them out of expiring log files.
+//! * Half messages outlive retention. A *move-only* round, which checks nothing, copies them out of expiring log files.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -51,7 +51,7 @@ const PAUSE_AFTER_MOVE: Duration = Duration::from_millis(100);
 struct Round {
     transactions: Arc<Transactions>,
     config: Arc<BrokerConfig>,
-    /// Set in a move-only round, which checks nothing and only copies the half messages below this log offset.
+    /// Set in a move-only round, which copies the half messages below this log offset.
     moves_below: Option<i64>,
     start_ms: i64,
     started: Instant,
@@ -328,7 +328,7 @@ impl Round {
             }
         }
         // A failover may have lost the creation of the message's topic. The topic is recreated only for messages that
-        // the former master stored. So do it before the message is copied, since a copy counts as stored by this
+        // the former master stored. So recreate it before the message is copied, since a copy counts as stored by this
         // master.
         if let Some((topic, queue_id)) = half::real_queue(message.properties()) {
             self.transactions

@@ -98,9 +98,11 @@ impl Waiting {
     fn is_finished(&self, kind: WaitKind, timer: &Timer) -> bool {
         match kind {
             WaitKind::Timers => self.log.tables().timers.contains(timer.offset),
-            // A delay level is delivered in order, so all its entries in the waiting range still wait. A half message
-            // may be a copy made by a check. A copy's offset is marked as ended even while its transaction is open.
-            // `count_record` checks the original's offset instead.
+            // A delay level is delivered in order, so all its entries in the waiting range still wait.
+            //
+            // A half message cannot be judged by its own offset. It may be a copy made by a check, and a copy's offset
+            // is marked as ended even while its transaction is open. `count_record` checks the original's offset
+            // instead.
             WaitKind::HalfMessages | WaitKind::DelayLevel(_) => false,
         }
     }

@@ -97,7 +97,7 @@ impl Waiting {
             })
             .collect();
         // Only copies out of the oldest log file may use the reserved disk space. If the newest original is in that
-        // file, the whole batch is.
+        // file, so are all the others.
         let newest_log_offset = timers
             .iter()
             .map(|timer| timer.log_offset)

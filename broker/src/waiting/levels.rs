@@ -11,8 +11,8 @@ use super::copy::CopyTarget;
 use super::queue::WaitQueue;
 
 const BATCH_SIZE: i64 = 32;
-/// Normally no message is due later than now plus its level's delay. If a message is due later by more than this
-/// tolerance, it was stored while the clock ran ahead. It would block the messages behind it, so it becomes a timed
+/// Normally no message is due later than now plus its level's delay. A message that exceeds that bound by more than
+/// this tolerance was stored while the clock ran ahead. It would block the messages behind it, so it becomes a timed
 /// message.
 const MAX_CLOCK_SKEW_MS: i64 = 10_000;
 

@@ -20,7 +20,7 @@ use super::queue::{WaitKind, WaitQueue};
 ///
 /// The offset advances when waiting messages are delivered or moved. But a power cut or a failover could lose the new
 /// copies, and the originals would then be needed again. So a new value stays `pending` until the log is durable up to
-/// where it ended when the value was computed.
+/// the end that it had when the value was computed.
 #[derive(Debug, Default)]
 pub(super) struct RetainedLog {
     from: i64,

@@ -1,6 +1,6 @@
 //! Orders timers by due time. They lie in their queue in arrival order. Memory holds only the earliest timer of each
-//! block; the others are read from the queue when the earliest is due. So ten million timers take a few megabytes,
-//! however their times are spread.
+//! block. The block's other timers are read from the queue when that one is due. So ten million timers take a few
+//! megabytes, however their times are spread.
 //!
 //! Each round of delivery goes like this:
 //!

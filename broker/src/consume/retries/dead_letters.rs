@@ -126,8 +126,8 @@ impl<'b> DeadLetterQueue<'b> {
             .max(self.last_range.as_ref().map_or(0, |last| last.end));
         // -1 matches no log offset. It is stored if the last handled letter cannot be found.
         let anchor = log_offset(&retries.store, &self.topic, 0, end - 1)?.unwrap_or(-1);
-        // Compact in any of three cases. No stored range is valid. Or a new range ends where the last stored range
-        // starts, as at the end of a bulk operation. Or a stored range has expired.
+        // Compact if no stored range is valid, or if one has expired. Also compact if a new range ends where the last
+        // stored range starts, as happens at the end of a bulk operation.
         let has_expired = |range: &Range<i64>| range.end <= self.readable.start;
         let should_compact = (self.last_range.as_ref())
             .is_none_or(|last| new.contains(last.start - 1))

@@ -9,8 +9,9 @@
 //!
 //! Each set is asked about each topic once, as early as possible: a group that appears after the answer really is new,
 //! and chooses its own start. A topic is *pending* until a set has answered about it. That state is not persisted, so a
-//! new master asks again. The first request to a set is a *greeting*, which makes that set run its own discovery and
-//! find this one.
+//! new master asks again.
+//!
+//! The first request to a set is a *greeting*, which makes that set run its own discovery and find this one.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
@@ -200,9 +201,9 @@ impl Discovery<'_> {
         true
     }
 
-    /// Tells the other masters about the groups that have started here. A set that misses the announcement chooses the
-    /// group's start when the group first reads there. If that set has restarted by then, the group starts at the
-    /// beginning.
+    /// Tells the other masters about the groups that have started here. If a set misses the announcement, it chooses
+    /// the group's start itself when the group first reads there. If that set has restarted by then, the group starts
+    /// at the beginning.
     async fn announce_starts(&self) {
         let DiscoveryClient { broker, peers } = self.client;
         let started = std::mem::take(&mut *broker.positions.new_sets.unannounced.lock());
@@ -367,7 +368,7 @@ impl OtherSet {
     }
 
     /// Sends a greeting without topics, if this master has no topics yet. Otherwise the other set would learn of this
-    /// set only much later, and could mistake it for an old set that had been unreachable.
+    /// set only much later. It could then mistake this new set for an old one that had been unreachable.
     async fn greet(&mut self, client: DiscoveryClient<'_>) {
         if !self.is_greeted
             && !client.broker.config.get().is_slave()
@@ -530,7 +531,7 @@ impl DiscoveryClient<'_> {
 
     /// Whether the group was mistaken for a new one here, and so may have skipped messages. That is so if the group
     /// started here before `set` had answered, and `set` already existed then. A message at `set` that is older than
-    /// the group's start proves that it existed.
+    /// the group's start proves that the set existed.
     async fn has_skipped(
         self,
         set: &str,

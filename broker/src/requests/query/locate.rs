@@ -141,8 +141,8 @@ impl Search<'_> {
     }
 
     /// Searches the commit log, newest first. Returns the log offset below which the archive must be searched, normally
-    /// the log's start. Retention may meanwhile have deleted records that this search has read. The result is then the
-    /// offset of the oldest record read, so that the archive does not report any of them again.
+    /// the log's start. If retention has meanwhile deleted records that this search has read, returns the offset of the
+    /// oldest record read instead. The archive would otherwise report those records again.
     fn search_log(&mut self, topics: &[String]) -> Result<i64, Refusal> {
         let store = &self.broker.store;
         let candidates = self.candidates(topics)?;

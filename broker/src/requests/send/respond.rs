@@ -1,5 +1,5 @@
-//! Decides how each send of a connection is answered: at once, after a wait for durability or for a topic that it has
-//! created, by the master to which it is forwarded, or after being parked.
+//! Decides how each send of a connection is answered. The answer goes out at once, or waits for durability or for the
+//! registration of a topic that the send has created. A send may also be forwarded to the master, or parked.
 
 use std::sync::Arc;
 

@@ -107,8 +107,8 @@ pub(crate) fn may_be_repeat(broker: &Broker, request: &Command) -> bool {
     users.is_some_and(|users| repeat_hash(request).is_some_and(|hash| users.was_changed_by(hash)))
 }
 
-/// A hash by which a repeated request is recognised. `None` for a request that tools do not send to each member, or
-/// that cannot revoke a right.
+/// A hash by which a repeated request is recognised. `None` if tools do not send the request to each member, or if it
+/// cannot revoke a right.
 fn repeat_hash(request: &Command) -> Option<RequestHash> {
     if !matches!(
         request.code,

@@ -45,8 +45,8 @@ pub(super) fn list(broker: &Arc<Broker>, request: &Command) -> Handled {
         return Err(UserError::from("only a Super user may copy users".to_owned()).into());
     }
     // Refuse to reveal passwords while this broker lacks the current users. It may then still accept an initial
-    // password that has since been changed, and someone who knows only that old password must not learn the password
-    // with which brokers sign their own requests.
+    // password that has since been changed. Someone who knows only that old password could otherwise learn the password
+    // with which brokers sign their requests.
     if with_passwords && let Some(reason) = broker.replication.missing_users_problem() {
         return Err(UserError::from(reason).into());
     }
