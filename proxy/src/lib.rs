@@ -14,8 +14,11 @@
 //!   slot stays until the client is idle or loses a right, or the connection ends.
 //! - A *suspect* broker has failed recently, and is avoided where there is a choice.
 //! - A *charge* counts bytes against a memory limit until it is dropped.
-//! - A *pop* is the broker's request for receiving messages. It makes them invisible to the rest of the group for the
-//!   *invisible time*.
+//! - A *pop* is the request with which the proxy receives messages from a broker. It makes them invisible to the rest
+//!   of the group for the *invisible time*.
+//! - A *push consumer* is an SDK consumer that passes messages to a handler. A *simple consumer* leaves receiving and
+//!   acknowledging to its application.
+//! - A *message group* is the key under which FIFO messages keep their order. It is unrelated to consumer groups.
 //! - The proxy *dismisses* its clients by ending their connections, so that they move to another machine.
 //!
 //! Each layer imports only the layers listed above it. `tests/proxy/layers.rs` in the repository checks this.

@@ -295,8 +295,9 @@ async fn wait_for_messages(
                 Err(failed) => refusal = Some(failed),
             }
         }
-        // No broker had messages. Refetch the route if it may be stale. The signs are an unknown broker in the request
-        // (perhaps from another proxy's newer route), certain refusals, or no readable broker.
+        // No broker had messages. Refetch the route if it may be stale. There are three signs of that: the request
+        // names an unknown broker (perhaps from another proxy's newer route), a refusal suggests it, or no broker is
+        // readable.
         let is_requested_unknown = is_first_round
             && !requested_broker.is_empty()
             && route.broker(requested_broker).is_none();
@@ -549,7 +550,7 @@ impl ReceivedBatch {
         messages
     }
 
-    /// Encodes the response in chunks. A body may decompress to many times its size, so messages that do not fit are
+    /// Encodes the response in parts. A body may decompress to many times its size, so messages that do not fit are
     /// released.
     fn encode(&mut self) -> Vec<Bytes> {
         let call = &self.receive.call;

@@ -28,7 +28,8 @@ impl Call {
             let authenticating_broker = slot.authenticating_broker();
             slot.revoke_after(async move {
                 let refusal = wait_for_revocation(&call, authenticating_broker).await;
-                // Forget all the client's topics. Its next calls will register again the topics that it may still use.
+                // Forget all the client's topics. Its next calls register those topics again for which it still has
+                // rights.
                 let mut activity = call.session.member.activity.lock();
                 activity.published.clear();
                 activity.subscriptions.clear();

@@ -194,8 +194,8 @@ fn apply_placements(entries: &mut [Stored], list: &str) {
     }
 }
 
-/// Replaces `MESSAGE_BODY_EMPTY` for the Rust SDK. Its version 5.0.0 does not know that code, and panics on unknown
-/// codes.
+/// Replaces `MESSAGE_BODY_EMPTY` for the Rust SDK. Version 5.0.0 of that SDK does not know that code, and panics on
+/// unknown codes.
 fn with_sdk_compatible_code(call: &Call, mut refusal: Refusal) -> Refusal {
     if call.session.member.language == Language::Rust && refusal.code == code::MESSAGE_BODY_EMPTY {
         refusal.code = code::BAD_REQUEST;
@@ -224,7 +224,7 @@ fn dedup_id_of(messages: &[ValidatedMessage]) -> Option<&str> {
 }
 
 /// Validates the messages that `decode` returns, with the cached body size limit. If a body is too large, fetches the
-/// brokers' current limit, and decodes and validates again if it has grown.
+/// brokers' current limit. If that limit has grown, decodes and validates again.
 pub(crate) async fn validate_with_current_limit<M>(
     call: &Call,
     decode: impl Fn() -> Result<M>,
@@ -347,8 +347,8 @@ async fn send_with_retries(
     let first = &messages[0];
     let mut route = call.route(topic).await?;
     let mut refusing_brokers = Vec::new();
-    // For topics with deduplication: the broker set of an attempt whose outcome is unknown. That set may have stored
-    // the messages, and only it would recognise a retry as a duplicate, so all retries must go there.
+    // For topics with deduplication: the broker set that got an attempt with an unknown outcome. That set may have
+    // stored the messages, and only it would recognise a retry as a duplicate, so all retries must go there.
     let mut pinned_broker: Option<String> = None;
     loop {
         if route.brokers.is_empty() {

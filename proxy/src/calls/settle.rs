@@ -117,6 +117,7 @@ impl<'a> Receipt<'a> {
         self.change_request(invisible_ms, false, None)
     }
 
+    /// Builds the request that changes the message's invisible time.
     /// - `suspend`: the delivery does not count as an attempt.
     /// - `outcome`: `"retry"` or `"reject"` for a failed delivery. An `invisible_time` of -1 then selects the group's
     ///   retry delay.
@@ -131,7 +132,8 @@ impl<'a> Receipt<'a> {
             .with_header(&header)
     }
 
-    /// Tries to batch the acknowledgement with the client's other current ones. If that fails, sends it alone.
+    /// Tries to batch the acknowledgement with others that the client makes at the same time. If that fails, sends it
+    /// alone.
     async fn acknowledge(&self, call: &Call, batches: Option<&AckBatches>) -> Result<()> {
         let ack = Ack {
             group: &self.group,

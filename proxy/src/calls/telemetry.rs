@@ -310,7 +310,8 @@ fn ignore_missing_topic<T>(result: Result<T>) -> Result<Option<T>> {
 }
 
 /// Gets a group's settings from a broker of `topic`, or from any broker. The broker also authenticates the client.
-/// Callers rely on that, because no broker is contacted when a client registers a topic that the proxy already knows.
+/// Callers rely on that, because `ensure_publishing` and `ensure_subscribed` contact no broker if the client has
+/// already registered the topic.
 async fn authenticate_and_describe(
     call: &Call,
     topic: Option<&str>,

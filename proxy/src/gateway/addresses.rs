@@ -67,8 +67,8 @@ impl Addresses<'_> {
         if let Target::Master = target {
             return Ok(master.clone());
         }
-        // Always pick the lowest address, because a filter's upload and its pulls must reach the same filter server,
-        // even through different gateways.
+        // Always pick the lowest address, because a consumer's filter upload and its pulls must reach the same filter
+        // server, even through different gateways.
         let first = set.filter_servers.get(master).into_iter().flatten().min();
         first.cloned().ok_or_else(|| {
             Refusal::unavailable(format!("the master of {name} has no filter server now"))

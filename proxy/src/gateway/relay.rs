@@ -145,7 +145,7 @@ impl Relay {
     }
 
     /// Relays until the client leaves, idles or stalls, an upstream connection ends, or the proxy stops or dismisses
-    /// it. The caller then resets the client's connection.
+    /// the client. The caller then resets the client's connection.
     async fn run(&mut self) {
         let gateway = self.dialer.gateway.clone();
         let timings = &gateway.timings;
@@ -156,9 +156,9 @@ impl Relay {
         loop {
             tokio::select! {
                 event = poll_fn(|cx| self.poll(cx)) => {
-                    // The new server needs a heartbeat from the client, and a client sends one at once after a reset.
-                    // So end the client's connection if it becomes quiet soon. If it stays busy, keep relaying, because
-                    // a reset could fail a send.
+                    // The new server needs a heartbeat from the client, and a client sends a heartbeat as soon as its
+                    // connection is reset. So end the client's connection if it becomes quiet soon. If it stays busy,
+                    // keep relaying, because a reset could fail a send.
                     let Event::ServerChanged = event else { break };
                     if timeout(timings.short_timeout, self.until_quiet()).await.is_ok() {
                         break;

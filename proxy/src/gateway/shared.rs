@@ -91,7 +91,7 @@ impl Gateway {
         })
     }
 
-    /// `port` is the address on which the proxy listens.
+    /// Keeps the topology up to date until the proxy stops. `port` is the address on which the proxy listens.
     pub(crate) async fn follow_topology(self: Arc<Self>, port: SocketAddr) {
         let following = async {
             tokio::join!(self.topology.poll_forever(), self.warn_if_open(port));

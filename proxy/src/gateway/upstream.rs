@@ -133,8 +133,8 @@ impl Upstream {
         }
     }
 
-    /// Called during shutdown. Retires the connection if it has long polls. Closing is the only way to cancel them, and
-    /// the server would otherwise still deliver messages to them.
+    /// Called during shutdown. Retires the connection if it has long polls. Only closing cancels those polls. Otherwise
+    /// the server would still answer them with messages.
     pub(super) fn end_long_polls(&mut self) {
         if self
             .in_flight
@@ -154,7 +154,7 @@ impl Upstream {
 
     /// Connects if requests are queued, writes to the server, and appends the server's frames to `to_client`. Returns
     /// `Ready` only when a connection has ended. The caller must then call `refuse_in_flight`, after which this
-    /// upstream can connect again. Alternatively it resets the client's connection, as when a selected server is lost.
+    /// upstream can connect again. If a selected server is lost, the caller resets the client's connection instead.
     pub(super) fn poll(
         &mut self,
         cx: &mut Context<'_>,

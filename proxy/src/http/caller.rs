@@ -26,7 +26,7 @@ pub(crate) struct Peer {
     pub(crate) is_encrypted: bool,
 }
 
-/// `group` is empty for a send.
+/// Reads the request's credentials, and opens its session. `group` is empty for a send.
 pub(super) fn begin_call(
     connection: &ConnectionContext,
     peer: Peer,

@@ -70,7 +70,8 @@ impl Error {
         Self::new(ErrorName::InvalidRequest, message)
     }
 
-    /// Tells the client if a failed send may have stored its messages. Other requests can always be repeated safely.
+    /// The error for a failed send, which says whether its messages may have been stored. Requests other than sends can
+    /// always be repeated safely.
     pub(super) fn of_store(refusal: Refusal) -> Self {
         if refusal.retry != Retry::OutcomeUnknown {
             return refusal.into();

@@ -1,4 +1,4 @@
-//! The route `receive`.
+//! The HTTP route `receive`, which waits for a group's next messages and returns them as JSON.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,7 +26,8 @@ struct Received<'a> {
     messages: Vec<Delivery<'a>>,
 }
 
-/// The fields have the same names as in the output of `mqadmin topic consume --each json`, as far as they occur there.
+/// One received message. Fields that also occur in the output of `mqadmin topic consume --each json` have the same
+/// names as there.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Delivery<'a> {

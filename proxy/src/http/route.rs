@@ -1,4 +1,4 @@
-//! The paths below `/v1/topics/`.
+//! Parses a path below `/v1/topics/` into an operation, a topic and a group.
 
 use crate::http::error::{Error, ErrorName, Result};
 use crate::http::query::unescape;

@@ -33,7 +33,8 @@ const IDEMPOTENCY_KEY: &str = "idempotency-key";
 const TRACE_PARENT: &str = "traceparent";
 /// The prefix of CloudEvents' headers.
 const CLOUD_EVENTS: &str = "ce-";
-/// A smaller value of the parameter `at` would lie in 1970. The sender has probably given seconds, so it is refused.
+/// A smaller value of the parameter `at` would lie in 1970. The sender has probably given seconds, so the value is
+/// refused.
 const LEAST_MILLISECONDS: i64 = 10_000_000_000;
 const BATCH_EXAMPLE: &str = r#"{"messages":[{"body":"hello"}]}"#;
 

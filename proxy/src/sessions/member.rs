@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use crate::sessions::stream::TelemetrySender;
 use crate::wire::headers::Headers;
 
-/// The account is included, because clients choose their ids freely.
+/// Identifies a client. The account is included, because clients choose their ids freely.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Identity {
     pub(crate) client_id: String,

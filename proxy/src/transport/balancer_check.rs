@@ -11,7 +11,7 @@ use tokio::net::TcpStream;
 
 use crate::dismissal::Dismissal;
 
-/// A check comes in one packet, so its start can be recognised without waiting for more.
+/// A check comes in one packet, so a single peek at the socket recognises this prefix.
 pub(super) const REQUEST_START: &[u8] = b"GET /servingz ";
 const MAX_REQUEST_BYTES: usize = 1024;
 

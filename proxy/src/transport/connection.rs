@@ -61,7 +61,7 @@ impl Connection {
     }
 
     /// Runs hyper's `serving` future until the connection ends, is idle, stalls or is evicted, or the proxy stops or
-    /// dismisses it. If hyper has ended the connection with an error, returns that error.
+    /// dismisses its clients. If hyper has ended the connection with an error, returns that error.
     pub(super) async fn supervise<F: Future<Output = hyper::Result<()>>>(
         &self,
         serving: F,

@@ -102,7 +102,7 @@ impl Route {
 
 #[derive(Default)]
 struct CachedTopic {
-    /// The route, and the last time that a request asked the name servers for it. An old time means that it is unused.
+    /// The route, and when a call last caused it to be fetched. If that was long ago, the route is unused.
     cached: Mutex<Option<(Arc<Route>, Instant)>>,
     /// Locked during a fetch. After a success, it holds the time at which that fetch began. After a failure, it holds
     /// the time of the failure and the error.
@@ -354,7 +354,7 @@ impl Routes {
         brokers.filter_map(|broker| broker.master.clone()).collect()
     }
 
-    /// Asks each name server once, in turn, until one answers. An answer with an error code counts too.
+    /// Asks each name server once, in turn, until one answers. An answer with an error code is returned like any other.
     async fn call_name_server(&self, request: Command) -> Result<Command> {
         let first = self.preferred_name_server.load(Ordering::Relaxed);
         let timeout = self.timings.name_server_timeout;

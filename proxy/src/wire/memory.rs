@@ -17,7 +17,8 @@ const SUBSCRIPTION_BYTES: usize = 256;
 /// Each subscription is in memory three times: once in the client's session, and twice in the task that watches the
 /// client's access rights.
 const SUBSCRIPTION_COPIES: usize = 3;
-/// The subscriptions of one client may take the limit divided by this number, which leaves room for other clients.
+/// The subscriptions of one client may take `MemoryBudget::limit` divided by this number, which leaves room for other
+/// clients.
 const CLIENT_SHARE_DIVISOR: u64 = 4;
 
 pub(crate) struct MemoryBudget {

@@ -29,8 +29,8 @@ const TRACE_CONTEXT: &str = "TRACE_CONTEXT";
 const EMPTY_PROPERTIES: &str = "__EMPTY_PROPERTIES";
 /// Separates the names in `EMPTY_PROPERTIES`. It cannot occur in a name, since control characters are refused.
 const NAME_LIST_SEPARATOR: &str = "\t";
-/// Reserved property names besides those of RocketMQ 4.x and timers. RocketMQ 5.5 reserves some, and the others store
-/// fields of the gRPC message.
+/// Reserved property names besides those of RocketMQ 4.x and timers. Some of these are reserved by RocketMQ 5.5, and
+/// the rest store fields of the gRPC message.
 const RESERVED: [&str; 19] = [
     EMPTY_PROPERTIES,
     BORN_HOST,

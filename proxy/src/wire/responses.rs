@@ -14,8 +14,8 @@ use prost::Message;
 use crate::wire::memory::MemoryBudget;
 use crate::wire::status::{Refusal, Result, code};
 
-/// One connection may take the limit divided by this number, so that a client that does not read leaves room for the
-/// others.
+/// One connection may take the memory limit divided by this number, so that a client that does not read leaves room for
+/// the others.
 const CONNECTION_SHARE_DIVISOR: u64 = 4;
 /// A call's first response is exempt from the memory limit up to this size. The open call takes more memory than that
 /// anyway.
