@@ -49,7 +49,7 @@ impl Broker {
         self.has_worked.fetch_or(is_healthy, Ordering::Relaxed);
         // Each problem above is `NotReady`, unless the exception for startup applies. So a broker that has a problem
         // and is still ready is waiting for other members to start. Their absence can make the next checks fail too, so
-        // the exception covers these checks as well.
+        // the exception covers those checks as well.
         let waits_for_others = !is_healthy && problems.is_ready();
         self.check_essential_parts(
             &mut problems,

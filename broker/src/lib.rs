@@ -72,8 +72,8 @@
 //!
 //! - A topic's *low watermark* is the log offset below which its messages are hidden, because they have expired or an
 //!   operator has *purged* them.
-//! - A topic's *effective* retention is the longer of two. The *configured* retention comes from the topic's attributes
-//!   and the broker's settings. The *recorded* retention is in the archive's table.
+//! - A topic's *configured* retention comes from its attributes and the broker's settings. Its *recorded* retention is
+//!   in the archive's table. The longer of the two is its *effective* retention.
 //! - A *retention period* records which `fileReservedTime` applies to a part of the log. A *correction* marks a part as
 //!   younger than its timestamps say.
 //! - A *segment* is an immutable object in the archive, with one topic's messages from a range of the log. It is

@@ -2,7 +2,7 @@
 //! carries the state of this broker's log and, from a master, a *proposal*: the members that it wants in the in-sync
 //! set.
 //!
-//! The answers have the state that the name servers have committed: who is master in which epoch, and who is in sync.
+//! The answers carry the state that the name servers have committed: who is master in which epoch, and who is in sync.
 //! They become events of the state machine that sets this broker's role.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -254,8 +254,8 @@ impl Replication {
         leaving: bool,
     ) -> Result<Vec<impl Future<Output = HeartbeatOutcome> + use<>>, StoreError> {
         let store = self.store.clone();
-        // Load the store's id and epochs, creating them on first use. With the master role, `take_part` would also
-        // begin a new epoch, so `Slave` is passed even on a master.
+        // Load the store's id and epochs, creating them on first use. Pass `Slave` even on a master, because
+        // `take_part` would begin a new epoch for the role `Master`.
         let epoch_state = blocking(move || store.log_store().take_part(StoreRole::Slave)).await?;
         let end = self.store.log().max_offset();
         let (epoch, phase, declines_election) = {

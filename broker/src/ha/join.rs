@@ -200,9 +200,9 @@ impl Replication {
         Ok((start_offset, account))
     }
 
-    /// Refuses a slave that has followed a newer master. With elections, any higher epoch shows that. With configured
-    /// roles, a master's epoch also rises at each restart. Only a promotion makes it jump to a new generation, so
-    /// `is_outdated_by` looks for such a jump.
+    /// Refuses a slave that has followed a newer master. With elections, any higher epoch at the slave shows that. With
+    /// configured roles it does not, because the epoch also rises at each restart of the master. Only a promotion makes
+    /// it jump to a new generation, so `is_outdated_by` looks for such a jump.
     fn refuse_if_outdated(
         &self,
         join: &Join,
@@ -233,8 +233,8 @@ impl Replication {
 
     /// After a power cut, this master must first copy the end of its log back from a slave; `MasterRestores` tells the
     /// caller to do that. Normally any slave will do. But with `minInSyncReplicas` above 1, the master could not accept
-    /// messages alone anyway. If it knows which slaves were last in sync, it then waits for one of them, and refuses
-    /// the others.
+    /// messages alone anyway. So it waits for one of the slaves that were last in sync, if it knows them, and refuses
+    /// any other slave.
     fn restore_or_refuse(&self, join: &Join, epoch_state: &EpochsContent) -> JoinError {
         let is_joining_slave = |member: &Member| member.store_id == join.member.store_id;
         let restores_from_any_slave =

@@ -1,8 +1,8 @@
 //! Detects faults of this broker's machine: its disk hangs or is slow, or its slaves could not reach it.
 //!
-//! The broker itself notices a hung disk. The other faults are found by comparing the members of the set. Each puts a
-//! `health_sample` into its heartbeats, and the name servers answer with a *verdict*: the ids of the slow and the
-//! unreachable members.
+//! The broker itself notices a hung disk. The other faults are found by comparing the members of the set. Each member
+//! puts a `health_sample` into its heartbeats, and the name servers answer with a *verdict*: the ids of the slow and
+//! the unreachable members.
 //!
 //! Nothing here waits for the disk, or for a lock that is held during a write.
 
@@ -154,8 +154,8 @@ impl Replication {
             return;
         }
         // If masters are elected, a hung disk must make the store refuse writes, so that producers look for the new
-        // master. The same goes for `ASYNC_FLUSH`, where sends do not wait for the disk. With configured roles and
-        // `SYNC_FLUSH`, producers already get a flush timeout.
+        // master. With `ASYNC_FLUSH` the store must refuse too, because sends do not wait for the disk and would not
+        // notice. With configured roles and `SYNC_FLUSH`, producers already get a flush timeout.
         let needs_refusal = self.role.uses_elections() || !self.store.log_store().is_sync_flush();
         let refuses = fault == Some(MachineFault::HungDisk) && needs_refusal;
         let refusal = refuses.then(|| Refusal {

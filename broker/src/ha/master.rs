@@ -41,7 +41,8 @@ pub struct Master {
     /// Held while appending to the log and while deleting queues, so that no message arrives during a deletion.
     pub(super) append_lock: tokio::sync::Mutex<()>,
     last_damaged_offset: AtomicI64,
-    /// `Ok` if the slave is connected and its log is a prefix of the master's. `None` during the first attempt.
+    /// `Ok` if the slave is connected and its log is a prefix of the master's, and otherwise the reason why not. `None`
+    /// during the first attempt.
     connection: watch::Sender<Option<Result<(), String>>>,
     /// Whether the error in `connection` persists until an operator changes something.
     pub(super) needs_operator: AtomicBool,
@@ -116,7 +117,8 @@ impl Master {
         is_new
     }
 
-    /// Ignores an answer that still names this broker (`local_address`).
+    /// The state of replication: `Ok` if the slave is connected and its log is a prefix of the master's. `None` during
+    /// the first attempt.
     pub(crate) fn update_from_registration(
         &self,
         answer: &RegistrationAnswer,

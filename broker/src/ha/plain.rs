@@ -37,7 +37,7 @@ impl OffsetDecoder {
     }
 }
 
-/// The master's log, as far as it decides whether a RocketMQ slave's offset is accepted.
+/// The facts about the master's log that decide whether a RocketMQ slave's offset is accepted.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct LogState {
     /// Offset of the first byte that is not deleted.

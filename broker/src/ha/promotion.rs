@@ -33,8 +33,8 @@ pub(crate) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 /// step down.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(15);
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
-/// A master may find at its start that another broker is master. It waits this long for that broker's request to become
-/// a slave.
+/// A master may find at its start that another broker is master. It then waits this long for that broker to ask it to
+/// become a slave.
 const FOLLOW_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) struct PromotionOutcome {

@@ -156,9 +156,9 @@ impl CopyStart {
         compare_len: i64,
     ) -> Result<Self, LogMismatch> {
         let from = first_offset_to_request(local, master, compare_len)?;
-        // The master's log starts with a record header (`HEAD_LEN` bytes) that identifies the record, so one equal
-        // header is proof enough there. Elsewhere the range may start inside a message body, and bodies in unrelated
-        // logs can be equal, so a longer match is required.
+        // If the range starts where the master's log does, it starts with a record header (`HEAD_LEN` bytes). A header
+        // identifies its record, so one equal header is proof enough. Elsewhere the range may start inside a message
+        // body, and bodies in unrelated logs can be equal, so a longer match is required.
         let min_match_len = if from == master.first {
             HEAD_LEN
         } else {

@@ -45,9 +45,9 @@ impl Replication {
         self.stopping.run_until_cancelled(rounds).await;
     }
 
-    /// Called on a master when a slave connects. A slave checks the records that it receives, and if one is damaged,
-    /// reconnects and starts a little before that record. So the master verifies its log from the slave's start offset
-    /// `from` on, and waits briefly for any repair, in order not to send the same damaged record again.
+    /// Called on a master when a slave connects. A slave that receives a damaged record reconnects, and starts a little
+    /// before that record. To avoid sending the same damaged record again, the master verifies its log from the slave's
+    /// start offset `from` on, and waits briefly for any repair.
     pub(super) async fn repair_for_slave(&self, from: i64) {
         // Recent bytes are sent from memory, so damage on the disk cannot affect them.
         if self.store.log().is_hot(PhysicalOffset(from)) {

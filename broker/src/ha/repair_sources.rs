@@ -303,8 +303,8 @@ impl<'a> RepairSources<'a> {
                 return Ok(point.get());
             }
         }
-        // As a last resort, compare three ranges, since one of them may be undamaged locally: the bytes before the part
-        // (if it ends the log), its head, and its rest.
+        // As a last resort, compare the bytes of three ranges, since one of them may be undamaged locally. They are the
+        // bytes before the part (if the part ends the log), the part's head, and the rest of the part.
         let before = is_tail.then(|| part.start - HEAD_LEN..part.start);
         let head = head_at(part.start);
         let rest = head.end..part.end.min(part.start + LONGEST_LOG_READ);

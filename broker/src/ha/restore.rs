@@ -37,11 +37,12 @@ const OFFER_WINDOW: Duration = Duration::from_secs(3);
 /// 5 s.
 const FIRST_OFFER_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The state of a master's wait for offers, with the best offer so far and its connection.
 #[derive(Debug, Default)]
 pub(crate) struct RestoreOffers {
     best: Mutex<Option<(MasterLog, LogStream)>>,
-    /// Held by the task that collects offers and then copies. Also held while a restart is prepared in order to
-    /// restore.
+    /// Held by the task that collects offers and then copies. Also held while this master prepares to restart because
+    /// it lacks confirmed records.
     pub(super) restoring: tokio::sync::Mutex<()>,
     awaited_since: OnceLock<Instant>,
 }
@@ -196,7 +197,7 @@ impl Replication {
                 let len = bytes.len() as i64;
                 write(Frame::Data(Data {
                     at,
-                    // A master's high watermark and heartbeat time. Neither applies when a slave sends.
+                    // Only a master has a confirmed offset and a time to send.
                     confirmed: 0,
                     time: 0,
                     bytes,

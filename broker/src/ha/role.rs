@@ -344,8 +344,8 @@ impl RoleMachine {
                 self.declines_election_until = now + REELECTION_BACKOFF;
                 vec![Action::Demote]
             }
-            // A success would tell the new master that the old one has stopped. A slave cannot promise that, so refuse,
-            // and the sender waits until the lease that it granted has expired.
+            // A success would tell the new master that the old one has stopped. A slave cannot promise that, so it
+            // refuses. The new master then waits until the lease that it granted has expired.
             (_, Event::Replaced { .. }) if !self.is_master() => {
                 return Err("this broker is a slave");
             }
@@ -377,9 +377,9 @@ impl RoleMachine {
     /// Whether this broker must decline its election, because the name servers may not know that it has lost messages.
     ///
     /// A power cut can destroy messages that this broker has acknowledged (`is_intact` is false). The name servers may
-    /// then elect it because of a heartbeat from before the cut, although another broker still has those messages. If
-    /// they knew of the loss, they would elect it only as a last resort, as the sole member of the in-sync set. So a
-    /// larger in-sync set shows that they did not know.
+    /// then elect it because of a heartbeat from before the power cut, although another broker still has those
+    /// messages. If they knew of the loss, they would elect it only as a last resort, as the sole member of the in-sync
+    /// set. So a larger in-sync set shows that they did not know.
     fn is_elected_on_stale_heartbeat(&self, committed: &CommittedSetState) -> bool {
         // Whatever its in-sync set, the first election after a start may have been decided before the loss and only
         // committed later. There are two exceptions. Nothing was acknowledged before epoch 1. And if a new generation

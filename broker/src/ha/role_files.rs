@@ -240,11 +240,11 @@ impl RoleFiles {
         Ok(files)
     }
 
-    /// Whether quick failover applies to this broker as master: it then has a short lease, and may be replaced as soon
-    /// as it is suspected of failing.
+    /// Whether quick failover applies to this broker as master. If so, it has a short lease, and may be replaced as
+    /// soon as it is suspected of failing.
     ///
-    /// That is safe only for a `SYNC_MASTER` with a minimum of in-sync replicas. Wrongly replacing an `ASYNC_MASTER`
-    /// would lose messages, and without the minimum, quickly dropping a slave could leave a single copy.
+    /// That is safe only for a `SYNC_MASTER` with `minInSyncReplicas` above 1. Wrongly replacing an `ASYNC_MASTER`
+    /// would lose messages. And with a lower minimum, quickly dropping a slave could leave a single copy.
     pub(crate) fn fails_over_quickly(&self, config: &BrokerConfig) -> bool {
         config.fails_over_quickly_as(self.role_as_master())
     }

@@ -253,7 +253,7 @@ impl Replication {
         }
     }
 
-    /// Must not be cancelled.
+    /// Handles an event that may change the role. The future must not be cancelled.
     pub(crate) async fn change_role(self: &Arc<Self>, event: Event) -> Result<(), Refusal> {
         let _one_at_a_time = self.role.transition_lock.lock().await;
         if let Event::Committed(committed) = &event {
@@ -281,7 +281,8 @@ impl Replication {
         self.apply_event(event).await
     }
 
-    /// A finished `Drain` is fed back as `Drained`. A failed action restarts the broker.
+    /// Passes an event to the state machine, and executes the resulting actions. After a `Drain`, it passes the event
+    /// `Drained` too. A failed action restarts the broker.
     async fn apply_event(self: &Arc<Self>, event: Event) -> Result<(), Refusal> {
         let mut next = Some(event);
         while let Some(event) = next.take() {
@@ -537,8 +538,8 @@ impl Replication {
             self.positions.record_fork();
         }
         // Consumer offsets may lie beyond the ends of their queues in two cases. They may come from a file that is
-        // newer than the log. Or old log files were deleted, and an earlier release has then restarted the numbering of
-        // an emptied queue.
+        // newer than the log. Or an earlier release has restarted the numbering of a queue whose messages were all
+        // deleted with old log files.
         if has_offsets_from_file || self.store.log().min_offset().get() > 0 {
             self.lower_offsets_beyond_ends();
         }
@@ -553,9 +554,9 @@ impl Replication {
         Ok(())
     }
 
-    /// Raises the next offsets of the delay, transaction and timer queues to the offsets up to which the tables say
-    /// they are processed. Otherwise, if the copied log has no message of such a queue, new messages would be numbered
-    /// from 0 and count as already processed.
+    /// Makes the delay, transaction and timer queues continue no lower than the offsets up to which the tables count
+    /// them as processed. The copied log may have no message of such a queue. New messages would then be numbered from
+    /// 0, and count as already processed.
     fn continue_numbering(&self, tables: &Tables) {
         let levels = tables.delay.to_wrapper().offset_table.into_iter();
         let levels = levels.map(|(level, next)| (SCHEDULE_TOPIC, level.saturating_sub(1), next));

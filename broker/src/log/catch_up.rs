@@ -4,7 +4,7 @@
 //! `catalog` module then calls `advance` to move it on:
 //!
 //! - to `Current`, once it has caught up or the cluster turns out to have no catalog;
-//! - to `Stale` in the meantime, if it serves from its copy without waiting longer;
+//! - to `Stale`, if it stops waiting before that, and serves from its copy;
 //! - to `AdminsOnly`, if there is a catalog that its set has not joined.
 //!
 //! Other services read the phase to decide whether to serve clients, and whether filters and retention may drop
@@ -118,8 +118,8 @@ impl CatalogCatchUp {
     }
 
     /// Whether this master is in `Phase::Waiting` after a failover, having been caught up as a slave. It may then serve
-    /// after a quick comparison of versions, before it has read the whole catalog. A restarted broker may not, because
-    /// its tables may have been edited by hand.
+    /// after a quick comparison of versions, before it has read the whole catalog. A restarted broker must read the
+    /// whole catalog first, because its tables may have been edited by hand.
     pub(crate) fn waits_after_failover(&self) -> bool {
         self.state().phase == Phase::Waiting && self.was_current_slave.load(Ordering::Acquire)
     }

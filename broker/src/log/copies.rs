@@ -51,7 +51,7 @@ impl Log {
     ) -> Result<Vec<AppendOutcome>, Refusal> {
         // Make sure that the journal has a marker from which crash recovery will find these copies.
         writer.before_copies()?;
-        // The store chooses the disk limit by the author. `Timer` may exceed the limit for producers.
+        // The store chooses the disk limit by the `Author` of an append. `Timer` may exceed the limit for producers.
         let author = match allowance {
             DiskAllowance::AsForSends => Author::Producer,
             DiskAllowance::AboveLimit | DiskAllowance::Reserve => Author::Timer,

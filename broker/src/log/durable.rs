@@ -106,8 +106,8 @@ impl Log {
             .wait_flushed(PhysicalOffset(end), Box::new(waiter));
     }
 
-    /// Turns a slave timeout into an error if a failover may lose the message. RocketMQ producers treat that timeout as
-    /// a success, but resend after an error.
+    /// Turns a slave timeout into an error if a failover may lose the message. RocketMQ producers would treat the
+    /// timeout as a success, whereas an error makes them resend.
     pub(crate) fn outcome_for_producer(&self, result: WaitOutcome) -> WaitOutcome {
         let code = result?;
         let store_config = &self.config.get().store;

@@ -86,8 +86,8 @@ impl ReplicatedUsers {
     }
 
     /// Whether replacing the `local` users of `users.json` with `new` could lose changes that the catalog never had.
-    /// That is so if the file is invalid, if it was edited and differs from `new`, or if it is not from this catalog
-    /// and `new` lacks some of its operator-created users.
+    /// That is so if the file is invalid, or if it was edited and differs from `new`. It is also so if the file is not
+    /// from this catalog, and has operator-created users that `new` lacks.
     fn may_have_local_changes(&self, local: &Users, new: &Users, catalog: &Content) -> bool {
         let is_not_from_catalog = local.revision_in(&catalog.version.id).is_none();
         self.control.trouble().is_some()

@@ -9,8 +9,8 @@
 //! 2. In the handler, `is_repeat` checks what `end_change` has recorded: the hash is the same, the change is recent,
 //!    and the users have not changed since. `change_local_users` then succeeds without applying the request again.
 //!
-//! A `request` of `None` never counts as a repeat. It stands for a request that tools do not send to each broker, or
-//! that cannot revoke a right.
+//! A `request` of `None` never counts as a repeat. Callers pass `None` if tools do not send the request to each broker,
+//! or if it cannot revoke a right.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};

@@ -13,13 +13,13 @@ const QUARANTINE_PREFIX: &str = "users.json.kept-";
 
 /// Identifies the users that a broker has last sent to a slave, or received from a master.
 ///
-/// When a slave gets different users from its master, it may overwrite its own without quarantining them on two
-/// conditions. They still match `digest`, so nobody has changed them here. And the incoming revision has a higher
+/// A slave may overwrite its users with its master's, without quarantining them, on two conditions. Its users must
+/// still match `digest`, which shows that nobody has changed them here. And the incoming revision must have a higher
 /// `number`.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Revision {
     /// The first revision is 1. Each later number is at least the end offset of the master's commit log at the time it
-    /// sent these users, so that revisions can be compared with log offsets; see `unconfirmed`.
+    /// sent these users, so that revisions can be compared with log offsets. See `unconfirmed`.
     pub(super) number: i64,
     pub(super) digest: String,
 }

@@ -69,7 +69,8 @@ pub(crate) struct ReplicatedUsers {
 struct State {
     /// `None` until users were sent to a slave or received from a master.
     revision: Option<Revision>,
-    /// The users that the catalog has last confirmed. While they are still the active ones, no comparison is needed.
+    /// The last users that were found equal to the catalog's. While they are still the active ones, no comparison is
+    /// needed.
     applied_from_catalog: Weak<Users>,
 }
 

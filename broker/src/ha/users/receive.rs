@@ -55,7 +55,8 @@ enum Phase {
     /// requested.
     MustFetch,
     MustStore(Received),
-    /// The master's users are stored. `stored` is what was active right afterwards, to detect local edits.
+    /// The master's users are stored. `stored` holds the users that were active right afterwards. A difference from
+    /// them shows a local edit.
     Stored {
         received: Received,
         stored: Arc<Users>,

@@ -36,9 +36,9 @@ pub(super) enum Predecessor {
 /// Where this broker's `fileReservedTime` comes from.
 pub(super) struct RetentionOrigin {
     pub(super) predecessor: Predecessor,
-    /// If an admin request has changed `fileReservedTime`: the periods that were recorded at that moment. The request
-    /// takes effect before it is recorded itself. So while the recorded periods still equal these, they are outdated
-    /// and are ignored.
+    /// If an admin request has changed `fileReservedTime`: the periods that were in the journal at that moment. The
+    /// request takes effect before the journal records it. So while the journal still has these periods, they are
+    /// outdated and are ignored.
     pub(super) overridden: Option<Vec<RetentionPeriod>>,
 }
 

@@ -165,10 +165,9 @@ impl ExpiryClock {
         let log = self.store.log();
         let offsets = log.min_offset().get()..log.max_offset().get();
         let mut origin = self.retention_origin.lock();
-        // An admin request that changes `fileReservedTime` takes effect before the journal records it. Meanwhile
-        // `overridden` holds the periods from before the request, and the request wins while these are still the
-        // recorded ones. Clear `overridden` once they have changed. Otherwise the request would win again if the same
-        // periods were recorded later.
+        // An admin request that has changed `fileReservedTime` wins while the journal still has the periods in
+        // `overridden`. Clear `overridden` once the journal has other periods. Otherwise the request would win again if
+        // the same periods were recorded later.
         origin.overridden.take_if(|periods| *periods != recorded);
         if !config.is_slave() {
             origin.periods_for_master(&recorded, config.store.file_reserved_time, offsets)

@@ -39,8 +39,8 @@ impl Log {
         let _ = self.write_expiry_edits();
     }
 
-    /// The earlier `fileReservedTime` that still applies to a topic's oldest messages. 0 unless it is above the current
-    /// setting and the topic has no retention of its own.
+    /// The earlier `fileReservedTime` that still applies to a topic's oldest messages. Returns 0 if it is not above the
+    /// current setting, or if the topic has a retention of its own.
     pub(crate) fn former_retention_hours(&self, topic: &str) -> i64 {
         let topic_hours = self
             .tables()
@@ -81,7 +81,7 @@ impl Log {
             match edit {
                 ExpiryEdit::Corrections { .. } => {
                     // While the clock is behind, every new record extends the last correction, including the record
-                    // just written. Recording that extension would cause another, without end. The monitor uses this
+                    // just written. Recording that extension would extend it again, without end. The monitor uses this
                     // offset to break the loop.
                     self.expiry_clock.monitor.lock().recorded_end = writer.end()
                 }

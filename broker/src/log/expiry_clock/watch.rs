@@ -154,7 +154,7 @@ impl ClockMonitor {
         } else if downtime_ms > SHORT_DOWNTIME_MS {
             // After a reboot, a long downtime cannot be told from a clock jump, so add a correction for it. An earlier
             // start may have added one for the same downtime, and stopped before it trusted its clock. Remove that
-            // correction first. Its downtime also began at `seen_ms`.
+            // correction first. It is recognised by a downtime that also began at `seen_ms`.
             let seen_ms = self.history.last_seen_ms;
             let corrections = &mut self.history.corrections;
             corrections
@@ -203,12 +203,13 @@ impl ClockMonitor {
         }
     }
 
+    /// The wall clock, or the time of the name servers if they are ahead of it beyond the tolerance.
     fn latest_known_time_ms(&self, now: ClockReading) -> i64 {
         now.wall_ms
             .saturating_sub(self.skew_ms(now).unwrap_or(0).min(0))
     }
 
-    /// `None` if the journal is up to date.
+    /// The journal edit that records this broker's corrections. `None` if the journal is up to date.
     pub(super) fn pending_edit(
         &mut self,
         mut recorded: BTreeMap<i64, Corrections>,
@@ -232,6 +233,7 @@ impl ClockMonitor {
         })
     }
 
+    /// Checks a new sample for steps. Returns a calculator for ages, or why expiry is suspended.
     pub(super) fn observe(&mut self, now: Sample) -> Result<AgeCalculator, Suspension> {
         let step_ms = ahead_ms(now.clock, self.last_sample.clock);
         if step_ms.abs() > TOLERANCE_MS {
@@ -348,8 +350,8 @@ impl ClockMonitor {
             earlier.latest_ms = earlier.latest_ms.min(latest_ms);
         }
         // Records from before the first jump now seem too old by the sum of all jumps. Records written since then seem
-        // too old by at most the clock's rise from its lowest point. For example, after jumps of -3 h and +5 h, these
-        // are 2 h and 5 h.
+        // too old by at most the clock's rise from its lowest point. For example, after jumps of -3 h and +5 h, the
+        // errors are 2 h and 5 h.
         for (offsets, behind_ms) in [
             (0..step.log_offset, step.total_ms),
             (
