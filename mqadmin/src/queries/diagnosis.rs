@@ -96,7 +96,8 @@ pub(crate) struct Diagnosis {
     pub(crate) broker_count: usize,
     /// Sorted by severity, the worst first.
     pub(crate) findings: Vec<Finding>,
-    /// Findings for the servers that the user's account may not examine. They are no problem of the cluster.
+    /// Findings for the servers that the user's account may not examine. They are kept apart, because they do not mean
+    /// that anything is wrong.
     pub(crate) hidden: Vec<Finding>,
     /// What could not be examined.
     pub(crate) failures: Vec<String>,

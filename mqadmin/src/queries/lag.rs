@@ -59,8 +59,8 @@ impl GroupLag {
         }
     }
 
-    /// How long the group has not been connected, consumed or had its offsets moved. `None` for a group with members,
-    /// and if the masters' release does not report it.
+    /// The time since the group was last connected, consumed, or had its offsets moved. `None` for a group with
+    /// members, and if the masters' release does not report it.
     pub(crate) fn idle_time(&self) -> Option<Duration> {
         self.unseen_for.filter(|_| self.members.is_empty())
     }

@@ -87,8 +87,8 @@ pub(super) async fn elected_sets(
 
 /// Describes the members of elected sets that are not registered at the name servers.
 ///
-/// With `cluster`, the sets of other clusters are left out. But a set's cluster is known only from its registered
-/// members. If it has none, it might belong to `cluster`, so its members are always included.
+/// With `cluster`, the sets of other clusters are left out. A set's cluster is known only from its registered members.
+/// A set without any might belong to `cluster`, so it is always included.
 pub(crate) async fn absent_members(
     cx: &Context,
     cluster: Option<&str>,

@@ -58,8 +58,8 @@ pub(crate) struct Found<T> {
 struct RemainingRange {
     from: i64,
     to: i64,
-    /// The earliest store time of the queue's matches so far. Matches are ranked by this time instead of their own, so
-    /// that they stay in offset order even if the broker's clock was set back.
+    /// The earliest store time of the queue's matches so far. A new match is ranked by this time instead of its own, so
+    /// that the queue's matches stay in offset order even if the broker's clock was set back.
     oldest_ms: i64,
     stop: Option<Stop>,
 }
@@ -206,8 +206,8 @@ impl Search<'_> {
                 for (&(index, (from, to)), answer) in chunks.iter().zip(answers) {
                     let range = &mut ranges[index];
                     match answer {
-                        // Discard the chunk: the eviction below has stopped this queue while earlier answers were
-                        // processed.
+                        // Discard the chunk if the eviction below has stopped this queue, after an earlier answer of
+                        // this round.
                         Ok(_) if range.stop.is_some() => {}
                         Ok(matches) => {
                             examined += to - from;
@@ -222,8 +222,9 @@ impl Search<'_> {
                             failures.push(failure);
                         }
                     }
-                    // Evict the oldest matches beyond `max`. The rest of such a match's queue is older still, so stop
-                    // that queue, and set its end so that a resumed search finds the match again.
+                    // Evict the oldest matches beyond `max`. The rest of an evicted match's queue is older still, so
+                    // stop that queue. Set its end just above the match, so that a resumed search finds the match
+                    // again.
                     while newest.len() > self.max
                         && let Some(((_, index, offset), _)) = newest.pop_first()
                     {

@@ -26,8 +26,8 @@ impl Rate {
     }
 }
 
-/// `stats_name` is RocketMQ's name for the statistic, such as `TOPIC_PUT_NUMS`, and `stats_key` is its subject, such as
-/// a topic. A failed request counts as 0.
+/// Sums one statistic over `masters`. `stats_name` is RocketMQ's name for the statistic, such as `TOPIC_PUT_NUMS`, and
+/// `stats_key` is its subject, such as a topic. A failed request counts as 0.
 pub(crate) async fn rate(
     cx: &Context,
     masters: &[String],

@@ -49,7 +49,8 @@ pub(crate) struct Trial {
 }
 
 impl Trial {
-    /// Read errors are recorded instead of returned, because a filter can be attached to a topic that cannot be read.
+    /// Runs the trial. A read error is recorded instead of returned, because the filter can be attached even if the
+    /// topic cannot be read.
     pub(crate) async fn run(cx: &Context, condition: &WhereFilter, topic: &str) -> Self {
         let mut trial = Self {
             evaluator: condition.new_evaluator(),

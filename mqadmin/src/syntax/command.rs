@@ -166,7 +166,7 @@ pub(crate) fn is_command_specific(arg: &Arg) -> bool {
     arg.get_help_heading().is_none()
 }
 
-/// The long name of an option, or the placeholder of an argument without a name.
+/// The long name of an option, or the placeholder of a positional argument.
 pub(crate) fn name_of(arg: &Arg) -> String {
     arg.get_long()
         .map_or_else(|| arg.get_id().as_str().to_uppercase(), str::to_owned)

@@ -27,13 +27,13 @@ pub(crate) struct Membership {
 pub(crate) struct Node {
     pub(crate) broker: BrokerState,
     pub(crate) is_registered: bool,
-    /// Empty if it could not be read.
+    /// The broker's configuration. Empty if it could not be read.
     pub(crate) config: BTreeMap<String, String>,
     pub(crate) replication: Option<HaRuntimeInfo>,
     pub(crate) membership: Option<Membership>,
     /// The node's entry in the `--peers` option of `minimq node`.
     pub(crate) peer: Option<PeerAddresses>,
-    /// The name server in the same process, if this program was given its address.
+    /// The name server in the same process, if `mqadmin` was given its address.
     pub(crate) name_server: Option<NameServer>,
 }
 
@@ -182,8 +182,8 @@ impl Node {
     }
 
     /// Whether the set could rely on this node after losing another. The node must be able to store messages, and be
-    /// either in sync or merely slow. A disk that reports a failure but is neither full nor hung is merely slow. Such a
-    /// member rejoins the in-sync replicas when it is needed.
+    /// either in sync or merely slow. It is merely slow if its disk reports a failure, but is neither full nor hung.
+    /// Such a node rejoins the in-sync replicas when it is needed.
     pub(super) fn is_dependable(&self) -> bool {
         let can_store = !self.is_disk_full()
             && !self.disk_hangs()

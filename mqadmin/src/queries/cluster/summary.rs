@@ -158,8 +158,8 @@ impl ClusterState {
             None if in_sync_slaves == 0 => SendAvailability::OneCopy,
             None if !master.uses_elections() => SendAvailability::NoFailover,
             None => {
-                // Two limits apply to the number of failures. The set must keep as many healthy members as a send
-                // needs, and the name servers must keep their majority to elect a master.
+                // Two things limit how many failures sends would survive. The set must keep as many healthy members as
+                // a send needs, and the name servers must keep their majority to elect a master.
                 let members = set.nodes.iter().filter(|node| node.is_dependable()).count();
                 let spare_members =
                     members.saturating_sub(required.max(1 + usize::from(needs_slave)));

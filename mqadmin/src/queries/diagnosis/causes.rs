@@ -62,8 +62,8 @@ pub(super) fn is_halted_by_lost_nodes(state: &ClusterState, set: &BrokerSet) -> 
         && (set.lacks_members() || set.master().is_none())
 }
 
-/// The advice to force an election, if the set needs it. That is when no running member is known to have all
-/// acknowledged messages, so that the set waits for a member that is down.
+/// The advice to force an election, if the set needs one. It does if no running member is known to have all
+/// acknowledged messages, because it then waits for a member that is down.
 pub(super) fn forced_election(set: &BrokerSet) -> Option<String> {
     let running = || set.nodes.iter().filter(|node| node.is_running());
     let is_unelectable = |node: &Node| {
@@ -75,8 +75,8 @@ pub(super) fn forced_election(set: &BrokerSet) -> Option<String> {
         && set.running_count() < set.nodes.len()
         && running().all(is_unelectable);
     let epoch = |node: &Node| node.broker.stat("commitLogEpoch")?.parse::<i64>().ok();
-    // Skip members without stats. One with an empty disk has no users yet, and so refuses the request for its log
-    // position.
+    // Choose the member with the newest log. Skip members without stats: a member with an empty disk has no users yet,
+    // and so refuses the request.
     let best = running()
         .filter(|node| node.broker.stats.is_ok())
         .max_by_key(|node| (epoch(node), node.broker.log_end()));

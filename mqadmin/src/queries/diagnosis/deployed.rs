@@ -56,7 +56,8 @@ pub(super) async fn examine(cx: &Context, masters: &[Master<'_>], findings: &mut
     }
 }
 
-/// `variants` has one entry for each distinct attachment of a group and topic, with the masters that have it.
+/// The finding for a group and topic whose attachment is not the same at all masters. `variants` has each distinct
+/// attachment, with the masters that have it.
 async fn compare_attachments(
     cx: &Context,
     variants: &[Attachment],
@@ -102,7 +103,7 @@ async fn compare_attachments(
         .brokers_of(&attachment.topic)
         .await
         .unwrap_or_default();
-    // It is an error if it affects messages now: the variants differ, or a broker of the topic lacks the
+    // The difference is an error if it affects messages now: the variants differ, or a broker of the topic lacks the
     // attachment.
     let (severity, why) = match variants.len() > 1
         || topic_brokers

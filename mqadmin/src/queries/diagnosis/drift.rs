@@ -87,7 +87,8 @@ pub(super) async fn examine(cx: &Context, masters: &[Master<'_>], findings: &mut
 }
 
 impl DriftCategory {
-    /// Suggests the larger of two numbers, because a smaller time or limit could lose messages.
+    /// The advice for a key whose values differ. Of two numbers it suggests the larger, because a smaller time or limit
+    /// could lose messages.
     fn remedy(&self, name: &str, key: &str, values: [Option<&Value>; 2]) -> String {
         let texts = values
             .into_iter()

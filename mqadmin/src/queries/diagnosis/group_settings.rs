@@ -1,12 +1,12 @@
-//! A consumer group must be configured on every master broker that hosts one of its topics, or the messages on that
-//! master are not consumed.
+//! Finds consumer groups that are missing at a master which hosts one of their topics. The group does not consume the
+//! messages at that master.
 
 use super::{Finding, Master, Severity, finding};
 use crate::output::text;
 use crate::queries::progress::GroupProgress;
 
-/// Adds a warning for each group that has connected members but is missing on such a master. Skips clusters with a
-/// single master, and masters whose group list is unknown.
+/// Adds a warning for each such group that has connected members. Skips clusters with a single master, and masters
+/// whose group list is unknown.
 pub(super) fn examine(
     masters: &[Master<'_>],
     configured_groups: &[GroupProgress],

@@ -25,7 +25,7 @@ const MAX_QUERIED_GROUPS: usize = 200;
 /// Deleting a group is suggested only after it has been idle this long. Before that, it may just be restarting.
 const ABANDONED_AFTER: Duration = Duration::from_secs(86_400);
 
-/// Returns the errors that left the check incomplete.
+/// Adds the findings about groups, and returns the errors that left the check incomplete.
 pub(super) async fn examine(
     cx: &Context,
     state: &ClusterState,

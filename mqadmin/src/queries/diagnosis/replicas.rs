@@ -54,7 +54,8 @@ fn check_failover_keys(master: &Node, slave: &Node) -> Vec<Finding> {
     differences.collect()
 }
 
-/// Skips halted sets, and slaves with a failed disk: other checks report those causes.
+/// Runs the checks that need only `state`. Skips halted sets, and slaves with a failed disk: other checks report those
+/// causes.
 pub(super) fn examine(state: &ClusterState) -> Vec<Finding> {
     let mut findings = Vec::new();
     for set in state
@@ -230,8 +231,8 @@ fn check_has_slaves(layout: Layout, set: &BrokerSet, master: &Node) -> Option<Fi
 
 fn check_replicating(slave: &Node) -> Option<Finding> {
     let error = slave.replication.as_ref()?.trouble.as_ref()?;
-    // A slave that merely cannot reach its master still reports itself as ready. So if it is not ready, waiting will
-    // not help.
+    // A slave that merely cannot reach its master still reports itself as ready. If this error makes it not ready, the
+    // cause is another one, and waiting will not help.
     let needs_operator = (slave.problems())
         .any(|problem| problem.impact == Impact::NotReady && problem.reason.starts_with(error));
     let remedy = match needs_operator {

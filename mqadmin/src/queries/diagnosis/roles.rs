@@ -17,9 +17,9 @@ pub(super) fn examine(state: &ClusterState) -> Vec<Finding> {
                 .as_ref()
                 .is_some_and(|name_server| name_server.addr == server.addr)
         });
-        // Skip a matched name server if it answers or if its whole node is down; the node's findings cover both cases.
-        // Assume that an unmatched, unreachable name server belongs to one of the unmatched nodes, as long as such a
-        // node is left.
+        // Skip a matched name server if it answers or if its whole node is down, because the node's findings cover both
+        // cases. Also skip an unmatched name server that is unreachable, as long as an unmatched lost node is left to
+        // which it could belong.
         let is_reported_with_node = match node {
             Some(node) => server.brokers.is_ok() || !node.is_running(),
             None => server.state.is_unreachable() && unmatched_lost_nodes.next().is_some(),

@@ -26,7 +26,8 @@ use crate::queries::progress::GroupProgress;
 
 /// The number of looks within the time of `--stuck`.
 const LOOKS: u32 = 10;
-/// If a message is first seen in a handler at a later look, the watch is extended by as many looks, up to this number.
+/// A message may first be seen in a handler only at look N. The watch is then extended by N looks, so that the message
+/// gets the full time. This is the largest such N.
 const EXTRA_LOOKS: u32 = LOOKS / 2;
 /// A message counts as stuck only after this many times the handler's usual duration. Until then it is merely slow.
 const USUAL_TIMES: f64 = 2.0;
@@ -36,7 +37,8 @@ pub(super) type MemberReports = BTreeMap<String, ConsumerRunningInfo>;
 /// For each group in receive mode, the queues from which it receives.
 pub(super) type ReceivedByGroup<'g> = BTreeMap<&'g str, Vec<ReceivedQueue>>;
 
-/// `reports` come from the groups that pull. Paused groups are skipped, because their members hold messages on purpose.
+/// Watches all members and all groups in receive mode concurrently. `reports` come from the groups that pull. Paused
+/// groups are skipped, because their members hold messages on purpose.
 pub(super) async fn examine(
     cx: &Context,
     groups: &[GroupProgress],
@@ -184,8 +186,9 @@ impl Watch {
         LOOKS + since.filter(|look| *look <= EXTRA_LOOKS).max().unwrap_or(0)
     }
 
-    /// Whether the member has finished later messages of a still queue. That shows as more messages pulled than held.
-    /// `pulled_to` must have been read before the last look.
+    /// Whether the member has finished later messages of a still queue. If so, it holds fewer messages than it has
+    /// pulled since the first unfinished one. `pulled_to` has the result of `pull_offsets`, and must have been read
+    /// before the last look.
     fn has_overtaken(&self, pulled_to: &BTreeMap<MessageQueue, i64>) -> bool {
         // With a filter, the member also holds fewer messages than it has pulled, so only unfiltered topics count.
         let gets_all = |topic: &str| {
@@ -291,7 +294,8 @@ async fn watch_member(
 }
 
 /// Watches a group in receive mode. The broker cannot see handlers, and a job may take long by design. So a message is
-/// reported only if it has also waited for `--late`, and at some look was the only unacknowledged message of its queue.
+/// reported only if it stays unacknowledged during the watch, and has also waited for `--late`. Besides, it must at
+/// some look have been the only message in flight of its queue.
 async fn watch_receivers(
     cx: &Context,
     group: &GroupProgress,

@@ -64,8 +64,8 @@ impl Lag {
             let part_age = part
                 .time_ms
                 .map(|ms| Duration::from_millis(ms.unsigned_abs()));
-            // Keep the greatest age. A zero set by earlier parts only means that nothing waited there. Discard it, so
-            // that the result is "unknown" if this part's age is unknown.
+            // Keep the greatest age. An age of zero from earlier parts only means that nothing waited there. Discard
+            // that zero, so that the result is "unknown" if this part's age is unknown.
             self.oldest_age = self.oldest_age.filter(|time| !time.is_zero()).max(part_age);
         } else if self.waiting == 0 {
             self.oldest_age = Some(Duration::ZERO);
