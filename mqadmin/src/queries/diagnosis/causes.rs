@@ -76,7 +76,7 @@ pub(super) fn forced_election(set: &BrokerSet) -> Option<String> {
         && running().all(is_unelectable);
     let epoch = |node: &Node| node.broker.stat("commitLogEpoch")?.parse::<i64>().ok();
     // Choose the member with the newest log. Skip members without stats: a member with an empty disk has no users yet,
-    // and so refuses the request.
+    // and so refuses the stats request.
     let best = running()
         .filter(|node| node.broker.stats.is_ok())
         .max_by_key(|node| (epoch(node), node.broker.log_end()));
