@@ -1,6 +1,6 @@
 //! The state that all producers and consumers of one [`Client`](crate::Client) share (`MQClientInstance` of RocketMQ
 //! 4.9.8). Each producer and consumer registers here as a *member* of the client, and the application holds *handles*
-//! to it.
+//! to that member.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -195,7 +195,7 @@ impl Core {
         expect_success(addr, answer)
     }
 
-    /// Also requests a heartbeat, because the route may have new brokers.
+    /// Makes all consumers rebalance. Also requests a heartbeat, because the route may have new brokers.
     pub(crate) fn route_changed(&self) {
         self.request_heartbeat();
         for consumer in &self.consumers {

@@ -20,7 +20,7 @@ pub struct Delivery {
     shared: Arc<DeliveryInner>,
     /// How often the message has failed without being sent back to the broker.
     pub(crate) local_retries: i32,
-    /// The latest error text of those failures.
+    /// The latest error text of the failures that `local_retries` counts.
     local_error: Option<Arc<str>>,
 }
 

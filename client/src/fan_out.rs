@@ -62,6 +62,7 @@ pub(crate) struct StateUpdates(DashMap<String, Arc<ServerUpdates>>);
 pub(crate) struct ServerUpdates {
     /// Held from before an update reads the state until it is answered or has timed out.
     pub(crate) send_lock: tokio::sync::Mutex<()>,
+    /// The update that waits for `send_lock`.
     waiting: Mutex<Option<PendingRequest>>,
 }
 
@@ -71,7 +72,8 @@ impl StateUpdates {
     }
 
     /// Runs `update` once the update in flight has ended. If another update is already waiting, drops `update` and
-    /// returns the waiting one. That one has not read the client's state yet, so it will send the latest state.
+    /// returns the waiting one. The waiting update has not read the client's state yet, so it will send the latest
+    /// state.
     pub(crate) fn start(
         &self,
         core: &Core,

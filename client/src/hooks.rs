@@ -110,7 +110,7 @@ pub struct TransactionEnd<'a> {
 
 /// Observes the sends of a producer.
 pub trait SendHook: Send + Sync {
-    /// Returns properties to add to a message. Those that the message already has are left unchanged. Called once for
+    /// Returns properties to add to a message. A property that the message already has keeps its value. Called once for
     /// each message, in the task that sends it.
     fn properties(&self, message: &Message) -> Vec<(String, String)> {
         let _ = message;

@@ -64,8 +64,8 @@ impl Core {
     }
 
     /// A name server that cannot reach a majority of the name servers closes the connection when it is asked for a
-    /// route, but answers other requests. So this sends another request. If a server answers it, returns an error that
-    /// names the missing majority as the cause.
+    /// route, but answers other requests. So this function asks for the cluster info. If a server answers it, returns
+    /// an error that names the missing majority as the cause.
     async fn find_lone_name_server(&self, timeout: Duration) -> Option<CallError> {
         let request = Command::request(request::GET_BROKER_CLUSTER_INFO);
         let answered = self.name_servers.call(&self.remoting, &request, timeout);
@@ -160,7 +160,8 @@ impl Core {
     pub(crate) async fn refresh_routes(&self, topics: &[String], max_age: Duration) {
         for chunk in topics.chunks(8) {
             join_all(chunk.iter().map(|topic| async move {
-                // Brokers create some topics on demand, so those may well not exist yet.
+                // Brokers create retry topics and those with a provisional route on demand, so such a topic may not
+                // exist yet.
                 if let Err(error) = self.refresh_route(topic, max_age).await
                     && !(self.is_provisional(topic) || topic.starts_with(name::RETRY_PREFIX))
                 {
@@ -171,8 +172,8 @@ impl Core {
         }
     }
 
-    /// These refreshes are rate-limited, because all queues of a broker fail together. Failed refreshes count towards
-    /// the limit too, since the name servers may not know the topic for a while.
+    /// Refreshes after errors are rate-limited, because all queues of a broker fail together. Failed refreshes count
+    /// towards the limit too, since the name servers may not know the topic for a while.
     pub(crate) async fn refresh_route_after_error(&self, topic: &str) {
         if self
             .routes
@@ -237,7 +238,7 @@ impl Core {
             .await
     }
 
-    /// The address that stores the offsets of a queue: the master, or any broker with that name.
+    /// The address that stores the offsets of a queue: the master, or a slave if there is no master.
     pub(crate) async fn master_or_slave(&self, queue: &MessageQueue) -> Result<String> {
         let broker_name = &queue.broker_name;
         match self.master(&queue.topic, broker_name).await {

@@ -28,7 +28,8 @@ pub struct Message {
     pub(crate) flag: i32,
     tag: Option<String>,
     keys: String,
-    /// A key that contains a space, which separates keys. Kept so that the send can report it as invalid.
+    /// A key that is invalid because it contains a space, the separator of keys. Kept so that the send can name it in
+    /// its error.
     key_with_space: Option<Box<str>>,
     pub(crate) delay_level: i32,
     no_wait: bool,
@@ -175,7 +176,7 @@ impl Message {
 
     /// Gives the message an id of the application's choice, such as an order number. A topic with the attribute
     /// `dedup.window` stores only the first message with this id within the window, whatever the bodies and the
-    /// producers are. The receipts of the others [say so](crate::SendReceipt::is_duplicate).
+    /// producers are. The receipts of the later messages [say so](crate::SendReceipt::is_duplicate).
     ///
     /// On other topics the id is just the property `DEDUP_ID`.
     ///

@@ -22,7 +22,7 @@ pub(crate) struct RouteTable {
     pub(crate) fetch_locks: DashMap<Arc<str>, Arc<tokio::sync::Mutex<()>>>,
     /// By topic: the error of the last fetch, if no name server answered it.
     pub(crate) failed_fetches: DashMap<Arc<str>, FailedFetch>,
-    /// By topic: the broker names whose masters have left its route, and when they left.
+    /// By topic: the names of the broker sets whose masters have left the topic's route, and when they left.
     lost: DashMap<Arc<str>, BTreeMap<String, Instant>>,
     /// By topic: when an error last caused a refresh.
     last_error_refresh: DashMap<Arc<str>, Option<Instant>>,

@@ -82,6 +82,7 @@ impl SendCounters {
     }
 }
 
+/// Wraps the future of a send, and counts its messages as in flight, and then as sent or failed.
 pub(crate) struct TrackedSend<'s, F> {
     counters: &'s SendCounters,
     messages: u64,

@@ -16,7 +16,7 @@ use crate::producer::is_master_change;
 
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
-/// Rounds up, so that no message is delivered early.
+/// The time in whole milliseconds, as text. Rounds up, so that no message is delivered early.
 pub(crate) fn ms_text(time: Duration) -> String {
     time.as_nanos().div_ceil(1_000_000).to_string()
 }

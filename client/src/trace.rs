@@ -178,7 +178,7 @@ impl SendHook for Tracer {
                 &elapsed_ms,
                 &kind_number(sending.kind),
                 &receipt.offset_id,
-                // Success.
+                // The success flag.
                 &true,
             ],
         );

@@ -57,7 +57,8 @@ struct Table {
     last_opaque: i32,
     /// The start of the first call since bytes were last received, in microseconds after `Calls::base`.
     unanswered_since: u64,
-    /// Set when a call has timed out: the time from which the peer's silence is measured, in the same unit.
+    /// Set when a call has timed out: the time from which the peer's silence is measured, in microseconds after
+    /// `Calls::base`.
     silent_since: Option<u64>,
     close_reason: Option<CloseReason>,
 }
@@ -145,8 +146,8 @@ pub(crate) enum BeginError {
 
 pub(crate) struct Calls {
     table: Mutex<Table>,
-    /// When to look for timed-out calls next; may be earlier than the earliest deadline, never later. This and the
-    /// other times are microseconds after `base`.
+    /// When to look for timed-out calls next. That may be before the earliest deadline, but never after it. This time
+    /// and `last_received` are microseconds after `base`.
     next_timeout_check: AtomicU64,
     last_received: AtomicU64,
     /// The number of waiting calls; written under the lock of `table`, read without it.
@@ -242,7 +243,8 @@ impl Calls {
         };
     }
 
-    /// `wakers` is scratch space, empty before and after. `stray` gets the answers that no call waits for.
+    /// Ends the calls to which `answers` belong. `wakers` is scratch space, empty before and after. `stray` gets the
+    /// answers that no call waits for.
     #[expect(clippy::vec_box, reason = "each box goes on to its caller as it is")]
     pub(crate) fn deliver_answers(
         &self,
@@ -282,7 +284,8 @@ impl Calls {
         }
     }
 
-    /// Fails the calls whose deadline has passed. Returns true if the peer must be considered dead.
+    /// Fails the calls whose deadline has passed. Returns true if the peer must be considered dead. `silence` is the
+    /// dead-peer timeout.
     pub(crate) fn expire_calls(
         &self,
         silence: Option<Duration>,

@@ -265,8 +265,8 @@ impl CatalogClient {
         self.call_leader(&leader, request.clone(), kind).await
     }
 
-    /// If the leader's machine dies, the connection stays open and a read would wait for its full timeout. So an
-    /// overdue read also looks for a new leader, and fails with `NoLeader` as soon as there is one.
+    /// If the leader's machine dies, the connection stays open and a read would wait for its full timeout. So while a
+    /// read is overdue, this function also looks for a new leader, and fails with `NoLeader` as soon as it finds one.
     async fn call_leader(
         &self,
         leader: &Leader,
@@ -300,8 +300,8 @@ impl CatalogClient {
     /// Queries all name servers concurrently, and also the leaders that they name. Gives up when every server has
     /// answered or failed once, and none is the leader.
     ///
-    /// A server that has not answered yet may be a dead leader whose successor is being elected. So as long as some
-    /// server has not answered once, the followers are queried repeatedly.
+    /// A server that has not answered yet may be a dead leader whose successor is being elected. So the followers are
+    /// queried repeatedly while any server's first answer is outstanding.
     async fn find_leader(&self) -> Result<Leader, Refusal> {
         let ask = |address: String, is_repeat: bool| async move {
             if is_repeat {

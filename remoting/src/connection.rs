@@ -241,7 +241,7 @@ impl Connection {
             return Err(self.closed_error());
         }
         let queued = outbox_bytes + self.shared.unwritten.load(Ordering::Relaxed);
-        // Neither limit applies while nothing is queued, so that every connection can make progress.
+        // Neither `limit` nor the budget applies while nothing is queued, so that every connection can make progress.
         if queued > 0 && queued + new_bytes > limit {
             return Err(SendError::OutboxFull {
                 peer: self.peer(),

@@ -33,7 +33,7 @@ enum Piece {
 #[derive(Default)]
 pub struct FrameBuffer {
     /// The buffer into which heads are encoded and short bodies are copied. Its length is the sum of all
-    /// [`Piece::Heads`]. In `pieces`, those come after every [`Piece::Detached`].
+    /// [`Piece::Heads`]. In `pieces`, every `Heads` comes after every [`Piece::Detached`].
     heads: BytesMut,
     pieces: VecDeque<Piece>,
     len: usize,

@@ -18,7 +18,7 @@ pub fn verifies_clients(tls: &ServerTls) -> bool {
     !tls.test_mode && tls.auth_client && tls.client_auth == ClientAuth::Require
 }
 
-/// Only the first introduction counts.
+/// Records the client address that the request names. Only the first introduction counts.
 ///
 /// Anyone may send this request without authentication. That is safe, because the claimed address is trusted only if
 /// the service trusts the sender as a gateway. An untrusted address can only reduce permissions.

@@ -53,7 +53,7 @@ impl LocalServer {
     }
 }
 
-/// The address to dial instead of `advertised`, if that belongs to a server of this process.
+/// The address to dial instead of `advertised`, if `advertised` belongs to a server of this process.
 pub fn local_address(advertised: &str) -> Option<SocketAddr> {
     let servers = Vec::from_iter(SERVERS.lock().iter().filter_map(Weak::upgrade));
     let server = servers

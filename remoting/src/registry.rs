@@ -55,7 +55,7 @@ impl Registry {
         &self.limits
     }
 
-    /// The parameters have a unique id, and the defaults of the server side.
+    /// Parameters for a new connection, with a unique id and the defaults of the server side.
     pub(crate) fn new_params(&self, peer: SocketAddr, local: SocketAddr) -> ConnectionParams {
         ConnectionParams {
             id: self.next_id.fetch_add(1, Ordering::Relaxed),
@@ -124,7 +124,7 @@ impl Registry {
         }
     }
 
-    /// A quarter of the shortest time limit, so that no limit is exceeded by more than that.
+    /// A quarter of the shortest time limit, but from 5 ms to 5 s.
     fn sweep_interval(&self) -> Duration {
         let Limits {
             idle,

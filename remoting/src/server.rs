@@ -1,5 +1,5 @@
 //! [`Server`]: a TCP server for RocketMQ's remoting protocol. It accepts connections within limits, runs a task for
-//! each, which passes its requests to a `Service`, and drains the connections at shutdown.
+//! each, and drains the connections at shutdown. The tasks pass the requests to a `Service`.
 
 use std::io;
 use std::net::SocketAddr;

@@ -41,7 +41,7 @@ use crate::stream::{SocketOrPipe, uses_tls};
 
 /// After reading this many bytes without a pause, the task lets others on its thread run.
 const YIELD_AFTER_BYTES: usize = 512 << 10;
-/// A connection that ends reads and discards up to this many bytes.
+/// When a connection ends, up to this many unread bytes are read and discarded.
 const MAX_DISCARDED_BYTES: usize = 1 << 20;
 /// After a shutdown, the peer has this long to read its last answers and to close the connection.
 const LINGER: Duration = Duration::from_secs(2);
@@ -277,6 +277,7 @@ fn refuse_as_busy(request: &Command, limit: usize, answers: &mut Answers<'_>) {
 }
 
 impl Io {
+    /// Writes the pending output, and then reads. Ready when bytes have arrived, or when the connection must end.
     fn poll_write_then_read(
         &mut self,
         connection: &Connection,
@@ -520,7 +521,8 @@ impl Io {
         while let Ok(Ok(1..)) = timeout(LINGER_IDLE_TIMEOUT, self.stream.read(&mut unread)).await {}
     }
 
-    /// Returns the dead-peer timeout if the peer has been silent for longer than that.
+    /// Fails the calls that have timed out. Returns the dead-peer timeout if the peer has been silent for longer than
+    /// that.
     fn poll_deadlines(
         &mut self,
         connection: &Connection,

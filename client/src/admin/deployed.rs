@@ -226,8 +226,8 @@ impl Admin {
         Ok((found.clone(), self.download_module(broker, found).await?))
     }
 
-    /// Lists the deployed filters for a caller that needs `name`. Brokers omit other accounts' filters from the list,
-    /// so if the filter is missing, this function requests the filter by name, and returns any access error.
+    /// Lists the deployed filters for a caller that needs `name`. Brokers omit other accounts' filters from the list.
+    /// So if the filter is missing, this function requests it by name, and returns any access error.
     async fn list_filters_checking_access(
         &self,
         name: &str,

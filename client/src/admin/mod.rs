@@ -131,7 +131,8 @@ impl Admin {
             .collect()
     }
 
-    /// Sends any request to any address, and returns the answer whatever its code.
+    /// Sends any request to any address, and returns the answer whatever its code. The request is sent even in a dry
+    /// run.
     pub async fn raw(&self, addr: &str, request: Command) -> Result<Command> {
         Ok(self.core.remoting.call(addr, request, self.timeout).await?)
     }

@@ -28,8 +28,8 @@ impl Admin {
         let (info, clusters_with_catalog) = self.cluster_info_with_catalogs().await?;
         let sets = sets_of_only_cluster(&info)?;
         let masters = masters(info.broker_addr_table.values());
-        // Fail if a set has no master. That set may already have the topic, and otherwise would never get it. With a
-        // catalog, however, another master can make the change for all sets.
+        // Fail if a set has no master. Nobody can tell whether that set already has the topic, and the set would never
+        // get a new one. With a catalog, however, another master can make the change for all sets.
         if let Some(unavailable) = sets
             .iter()
             .find(|set| masters.iter().all(|(name, _)| name != *set))

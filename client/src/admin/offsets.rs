@@ -203,8 +203,8 @@ impl Admin {
 
     async fn seek(&self, group: &str, reset: &QueueReset) -> Result<()> {
         let addr = self.core.master_or_slave(&reset.queue).await?;
-        // Mark the commit as a seek, because a consumer may be running that the broker does not list yet, for example
-        // after the broker's restart.
+        // Mark the commit as a seek (a deliberate move), because the broker may not list every running consumer yet,
+        // for example after its restart.
         let request = commit_offset_request(group, &reset.queue, reset.new_offset);
         let request = request.with_ext(SEEK_FIELD, "true");
         self.call(&addr, request).await.map(drop)

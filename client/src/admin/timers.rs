@@ -13,7 +13,7 @@ impl Admin {
     /// Lists the first `max` timed messages of a topic that are not due yet, across all its masters and sorted by due
     /// time. With `key`, lists only messages with that key or id.
     ///
-    /// Unlike the other methods of `Admin`, it adds the client's namespace to a `topic` that lacks it.
+    /// Unlike the other methods of `Admin`, it adds the client's namespace to `topic`, unless the name already has it.
     pub async fn waiting_messages(
         &self,
         topic: &str,

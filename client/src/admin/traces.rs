@@ -10,7 +10,7 @@ use crate::trace::{FIELD_SEPARATOR, RECORD_SEPARATOR, write_record};
 
 /// Maximum number of records read from one trace message.
 const MAX_RECORDS: usize = 100_000;
-/// The limit applies to each broker.
+/// Maximum number of trace messages requested from each broker.
 const MAX_TRACE_MESSAGES: i32 = 64;
 
 /// The trace of one send of a message.

@@ -56,7 +56,7 @@ impl Admin {
         group: &str,
     ) -> Result<Option<FilterVerdict>> {
         let record = message.record();
-        // Filters are attached to the original topic, which a record in a retry topic keeps in a property.
+        // Filters are attached to the original topic. A record in a retry topic names that topic in a property.
         let topic = record
             .properties()
             .get(RETRY_TOPIC)

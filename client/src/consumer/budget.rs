@@ -69,8 +69,8 @@ impl MemoryCharge {
         self.bytes
     }
 
-    /// Tasks wait only while usage is at or above the limit, so they need waking only if usage was that high before
-    /// this charge shrank.
+    /// Wakes the waiting tasks only if usage was at or above the limit before this charge shrank. Below the limit, no
+    /// task waits.
     pub(super) fn resize(&mut self, bytes: usize) {
         let before = std::mem::replace(&mut self.bytes, bytes);
         if bytes >= before {

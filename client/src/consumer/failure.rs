@@ -8,7 +8,8 @@ use std::sync::Arc;
 use super::outcome::{CONVERTED, OrderedOutcome, Outcome, Outcomes};
 use crate::Delivery;
 
-/// Also returns the indexes of the messages whose decode error made the handler fail.
+/// Converts `output`, and attaches the text of a returned error to each message. Also returns the indexes of the
+/// messages whose decode error made the handler fail.
 fn convert_and_record_error<O>(messages: &[Delivery], output: impl Into<O>) -> (O, Vec<usize>) {
     // Find out whether the handler has returned a decode error. Downcasting cannot tell, because the handler may have
     // wrapped the error in any other type. Instead, the message and the error share one `Arc` that holds the reason. If

@@ -39,7 +39,8 @@ pub(super) async fn watch_absent_sets(membership: Arc<Membership>) {
     }
 }
 
-/// Not for broadcasting consumers. Never returns.
+/// Reports a problem for each topic whose messages the group misses because its members' subscriptions differ. Not for
+/// broadcasting consumers. Never returns.
 pub(super) async fn watch_subscriptions(membership: Arc<Membership>) {
     let mut problems = BTreeMap::new();
     loop {

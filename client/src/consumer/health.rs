@@ -37,7 +37,8 @@ struct HealthState {
     /// Working parts through which messages of the subscribed topics arrive.
     delivering: BTreeSet<IndicatorId>,
     failing: BTreeMap<IndicatorId, FailingPart>,
-    /// The first lost commit that `check_commits` has not returned yet.
+    /// The first lost commit that `check_commits` has not returned yet. A commit or acknowledgement is *lost* if the
+    /// consumer has given up storing it.
     lost_commit: Option<Error>,
     /// `None` until the application subscribes to events, and after the consumer has stopped.
     events: Option<broadcast::Sender<ConsumerEvent>>,

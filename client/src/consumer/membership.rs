@@ -39,6 +39,7 @@ pub(super) struct Membership {
     pub(super) health: Arc<Health>,
     pub(super) liveness: Arc<LivenessMonitor>,
     pub(super) stats: Stats,
+    /// Cancelled when the consumer begins to stop. `stopped` follows when the stop is complete.
     pub(super) stopping: CancellationToken,
     pub(super) stopped: CancellationToken,
 }

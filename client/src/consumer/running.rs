@@ -26,6 +26,7 @@ use crate::filter::{Filter, FilterUpload, Subscription};
 use crate::stats::ConsumerFigures;
 use crate::trace::{TraceKind, Tracer};
 
+/// What a builder has collected for a consumer that has not started yet.
 pub(super) struct ConsumerSpec {
     pub(super) core: Arc<Core>,
     pub(super) group: String,
@@ -196,8 +197,9 @@ fn new_subscription(core: &Core, topic: &str, filter: Filter) -> Result<Subscrip
     Subscription::new(topic, filter)
 }
 
-/// Waits for a stopping consumer of the same group in this client, and fails if one is still running. Brokers cannot
-/// tell the two consumers apart, so the new consumer would get the queue locks of the one that is still draining.
+/// Waits for a stopping consumer of the same group in this client, and fails if such a consumer is running and not
+/// stopping. Brokers cannot tell the two consumers apart, so the new consumer would get the queue locks of the one that
+/// is still draining.
 async fn wait_for_predecessor(core: &Core, group: &str) -> Result<()> {
     let predecessor = core
         .consumers
@@ -219,7 +221,7 @@ fn group_taken_error(group: &str) -> Error {
 }
 
 impl Consumer {
-    /// The topic need not exist yet.
+    /// Fetches the topic's route and, in pull mode, records its start offsets. The topic need not exist yet.
     async fn prepare_topic(&self, topic: &str) -> Result<()> {
         let route = self.membership.core.route(topic).await;
         if let Mode::Pulling(assignment) = &self.mode {

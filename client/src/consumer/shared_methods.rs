@@ -97,8 +97,8 @@ macro_rules! shared_settings {
             self
         }
 
-        /// Called when the queues of this consumer in a topic have changed, with the topic and all its queues. Must
-        /// not block.
+        /// Sets a callback that runs when this consumer's queues in a topic have changed. It gets the topic and all
+        /// queues that the consumer now has there, and must not block.
         pub fn on_assignment(
             mut self,
             callback: impl Fn(&str, &[MessageQueue]) + Send + Sync + 'static,

@@ -8,7 +8,7 @@
 //! 2. `Batcher::put` appends it to the open batch, and returns a `BatchSlot` on which the sender waits.
 //! 3. The batch is closed, usually by `put` at the size or count limit, or by `send_due_batches` after the linger time.
 //!    A closed batch is called a `FullBatch`, even if it has reached no limit.
-//! 4. `dispatch` spawns `send_full`. That takes an in-flight permit, returns the `capacity` permits, and sends the
+//! 4. `dispatch` spawns `send_full`. That task takes an in-flight permit, returns the `capacity` permits, and sends the
 //!    batch.
 //! 5. `ResultReporter` wakes the senders, and each takes its own receipt from the batch's result.
 
@@ -120,8 +120,8 @@ impl<'p> BatchedSend<'p> {
                 let deadline = batcher.batching.deadline(shared.settings.timeout);
                 batcher.wait_for_room(shared).await?;
                 let slot = batcher.put(shared, message)?;
-                // This message has waited for room, so it needs its own deadline. Its batch gets the whole timeout,
-                // because the other messages may not have waited.
+                // This message has waited for room, so it needs its own deadline. Its batch still gets the whole
+                // timeout, because the batch's other messages may not have waited.
                 let receipt = timeout_at(deadline, poll_fn(|cx| slot.poll(cx))).await;
                 receipt.map_err(|_| Error::Timeout {
                     what: "the message had to wait for room in a batch, and got no answer"
@@ -199,7 +199,7 @@ impl Batcher {
         slot.inspect_err(|_| self.capacity.add_permits(1))
     }
 
-    /// Sends any completed batches after the lock is released.
+    /// Also sends the batches that the message has closed, after the lock on `open` is released.
     fn validate_and_append(
         &self,
         shared: &Arc<ProducerState>,

@@ -132,7 +132,7 @@ impl ProducerBuilder {
     /// still store the message. Any other attempt may take all the remaining time. Pass `Duration::MAX` to never give
     /// up early.
     ///
-    /// After a broker has timed out, sends that can choose their broker avoid that one until it answers again.
+    /// After a broker has timed out, sends that can choose their broker avoid that broker until it answers again.
     pub fn attempt_timeout(mut self, timeout: Duration) -> Self {
         self.settings.attempt_timeout = Some(timeout);
         self

@@ -1,5 +1,5 @@
 //! The producer's part of deduplication. A broker set knows nothing of the messages of other sets. So all attempts of a
-//! send must go to one set. So must all messages with the same `DEDUP_ID`: that set is the id's *home*.
+//! send must go to one set. All messages with the same `DEDUP_ID` must also go to one set, the id's *home*.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -26,7 +26,7 @@ const HOME_GRACE_PERIOD: Duration = Duration::from_secs(600);
 
 pub(super) fn may_have_stored(error: &Error) -> bool {
     match (error.refusal_kind(), error.code()) {
-        // Of these refusals, only a store failure can happen after the message was written.
+        // Of the refusals that have a kind, only a store failure can happen after the message was written.
         (Some(kind), _) => kind == RefusalKind::StoreFailed,
         // `SYSTEM_ERROR` may come from a broker that forwarded the send to its master. `SYSTEM_BUSY` is also used for a
         // message that was stored without confirmed flush or replication.

@@ -92,8 +92,8 @@ impl ProducerState {
         {
             return Some(cached.clone());
         }
-        // The topic's route is not refreshed periodically yet, so a cache of it would go stale. The slow path registers
-        // the topic for refreshes at its first send.
+        // Only the routes of `self.topics` are refreshed periodically, so the cache of another topic would go stale.
+        // The slow path adds a topic at its first send.
         if !self.topics.contains_key(topic) {
             return None;
         }

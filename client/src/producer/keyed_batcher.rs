@@ -145,7 +145,7 @@ pub(super) async fn send(
     receipt.await.unwrap_or(Err(Error::Closed))
 }
 
-/// Ends when the pending queue is empty.
+/// Sends the batches of one queue, one after another. Ends when the pending queue is empty.
 async fn run_batch_sender(shared: Arc<ProducerState>, queue: MessageQueue) {
     let PendingQueues {
         batching,
@@ -211,7 +211,7 @@ async fn send_batch(
     };
     let timeout = shared.settings.timeout;
     let sending = async {
-        // The first message is the oldest.
+        // The first message is the oldest, so it has the earliest deadline.
         let time_left = waiters[0]
             .time_left(Instant::now())
             .ok_or_else(|| Error::Timeout {

@@ -42,7 +42,7 @@ pub(super) struct TopicBatches {
     /// The open batches. The first is for messages that do not wait for flush and replication, the second for those
     /// that do.
     pub(super) batches: [Option<Batch>; 2],
-    /// The number of messages in the previous batch, indexed like `batches`.
+    /// The number of messages in the previous batch, indexed like `batches`. It sizes the next batch's allocations.
     pub(super) last_counts: [usize; 2],
 }
 

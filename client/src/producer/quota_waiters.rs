@@ -53,7 +53,7 @@ pub(super) struct Throttle {
     until: Instant,
     /// How many sends may be in flight. A refusal sets this to 0. No send then starts until those in flight are
     /// answered, because they may be refused too, and must then be retried before the newer ones. The first send to
-    /// resume sets it to 1.
+    /// resume sets the window to 1.
     window: usize,
 }
 

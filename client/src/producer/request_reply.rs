@@ -96,9 +96,9 @@ async fn register_for_replies(
             tracing::debug!(%cluster, %error, "the reply topic has no route");
         }
     }
-    // A hung broker never answers its heartbeat, so wait only a sixth of the timeout here. The rest is needed, because
-    // the request and the reply may each lose a third at that broker before they fail over. The heartbeats continue in
-    // the background.
+    // A hung broker never answers its heartbeat, so wait only a sixth of the timeout here. The request and the reply
+    // need the rest: each may wait a third of the timeout at that broker before it fails over. The heartbeats continue
+    // in the background.
     let _ = tokio::time::timeout(timeout / 6, core.heartbeat_without_uploads()).await;
     shared.request_topics.insert(topic.to_owned());
     Ok(())

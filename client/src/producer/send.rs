@@ -130,6 +130,7 @@ impl Outgoing {
     }
 }
 
+/// The history of one send, from which its retries are decided.
 pub(super) struct SendAttempts {
     started: Instant,
     deadline: Instant,
@@ -239,8 +240,8 @@ impl ProducerState {
                 .await;
             let may_retry = self.may_retry(&error, &target, &attempts);
             let backoff = match error {
-                // Skip the backoff if exactly one attempt so far has not counted towards the retry limit. That is
-                // typically a first attempt that could not connect, and another broker can be tried at once.
+                // Skip the backoff if all attempts but one have counted towards the retry limit. Typically the first
+                // attempt could not connect, and another broker can be tried at once.
                 Error::Call(_) if attempts.counted_attempts + 1 == attempts.total_attempts => {
                     Duration::ZERO
                 }
@@ -303,7 +304,7 @@ impl ProducerState {
                 broker.map(|broker| MessageQueue::new(topic, &**broker, attempts.queue_id));
         }
         // Pinning is pointless if the error allows no retry. But `may_retry` says no for a fixed queue until the send
-        // is pinned, so ask it as if the target were `Any`.
+        // is pinned, so call it as if the target were `Any`.
         let may_pin = attempts.maybe_stored_in.is_some()
             && !attempts.pinned_to_queue
             && self.may_retry(error, &SendTarget::Any, attempts);

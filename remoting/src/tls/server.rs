@@ -210,6 +210,7 @@ fn made_up() -> Result<(Chain, PrivateKeyDer<'static>), TlsError> {
     Err(TlsError::without(key, "generated-certificate"))
 }
 
+/// Generates the self-signed certificate of the test mode.
 #[cfg(feature = "generated-certificate")]
 fn made_up() -> Result<(Chain, PrivateKeyDer<'static>), TlsError> {
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()])

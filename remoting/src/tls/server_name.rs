@@ -3,8 +3,9 @@
 //!
 //! rustls 0.23 refuses such a ClientHello, and has no setting to allow it
 //! (<https://github.com/rustls/rustls/issues/2403>). So the extension is *masked*: its type is changed to one that
-//! rustls ignores. Both sides hash the handshake's messages, and their hashes must agree. So a wrapper around that
-//! *transcript hash* restores the real type. Connections with a valid name, or without one, are unaffected.
+//! rustls ignores. But both sides compute a *transcript hash* of the handshake's messages, and the two hashes must
+//! agree. So the server's hash function is wrapped, and restores the real type before it hashes. Connections with a
+//! valid name, or without one, are unaffected.
 
 use std::io;
 use std::sync::{Arc, LazyLock};

@@ -37,7 +37,7 @@ use crate::error::{Error, Result};
 use crate::panics::catch_panic;
 use crate::queue_offsets::OffsetSource;
 
-/// How long a step that concerns all queues waits for those of a slow broker.
+/// How long a step that involves all queues waits for the queues of a slow broker.
 const SLOW_BROKER_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(in crate::consumer) struct Assignment {
@@ -226,6 +226,7 @@ impl Assignment {
         self.table.lock().assigned.keys().cloned().collect()
     }
 
+    /// The acquired queues, except those that are revoked. `owned` also includes the revoked ones.
     pub(in crate::consumer) fn active(&self) -> Vec<Arc<AssignedQueue>> {
         let table = self.table.lock();
         table

@@ -24,7 +24,7 @@ const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 /// If a broker has not returned the member list within this time, the next broker is asked in parallel.
 const HEDGE_DELAY: Duration = Duration::from_millis(300);
 
-/// Never returns.
+/// Rebalances periodically, and whenever subscriptions, routes or members change. Never returns.
 pub(in crate::consumer) fn keep_balanced(assignment: Arc<Assignment>) -> impl Future<Output = ()> {
     // The consumer's start waits for this token, which is dropped after the first round. The token is created outside
     // the future, so that it exists before the task runs.
@@ -108,7 +108,8 @@ async fn allocate_queues(
         .collect())
 }
 
-/// All members ask the brokers in the same order, so that they get the same list.
+/// Fetches the ids of the group's members. All members ask the brokers in the same order, so that they get the same
+/// list.
 async fn member_ids(membership: &Membership, topic: &str, route: &Route) -> Result<Vec<String>> {
     let requests = Vec::from_iter(route.each_broker().zip(0..).map(|((_, addr), position)| {
         Box::pin(async move {

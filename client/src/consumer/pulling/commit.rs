@@ -111,8 +111,8 @@ pub(super) async fn commit_periodically(store: &OffsetStore, queue: &AssignedQue
     }
 }
 
-/// Forbids further commits of a closed queue. `result` is the result of the final commit. If that failed and the offset
-/// is not stored, a lost commit is reported.
+/// Forbids further commits of a closed queue. `result` is the result of the final commit. If that commit failed and no
+/// earlier one has stored the offset, a lost commit is reported.
 pub(super) async fn finalize_commits(queue: &AssignedQueue, result: Result<()>) {
     let mut last = queue.last_commit.lock().await;
     last.is_final = true;

@@ -29,7 +29,8 @@ const MAX_CALLS_PER_TAKE: usize = 32;
 const MAX_INLINE_TIME: Duration = Duration::from_micros(100);
 const SPAWN_PERIOD: Duration = Duration::from_millis(100);
 
-/// Each call is first polled inline, and moves to its own task only if it has to wait.
+/// Starts handler calls for the queue's messages. Each call is first polled inline, and moves to its own task only if
+/// it has to wait.
 ///
 /// Calls start in offset order. When the queue drains, no new call starts and the started ones finish. The final commit
 /// therefore covers every consumed message, and the queue's next owner gets no duplicates.
@@ -40,8 +41,8 @@ pub(super) async fn dispatch(queue: Arc<AssignedQueue>, handler: Arc<Handler>) {
     let mut calls_per_take = MAX_CALLS_PER_TAKE;
     loop {
         queue.wait_for_messages().await;
-        // A message that was taken from the buffer counts as being processed. So wait for a free handler before taking
-        // any.
+        // A message that was taken from the buffer counts as being processed. So wait for a handler permit before
+        // taking any.
         let first_permit = handler.acquire_permit().await;
         let free_permits = iter::from_fn(|| handler.permits.clone().try_acquire_owned().ok());
         let mut taken = queue
@@ -74,7 +75,7 @@ pub(super) async fn dispatch(queue: Arc<AssignedQueue>, handler: Arc<Handler>) {
         if taken.len() > 0 {
             queue.put_back(taken.collect());
         }
-        // While handlers are scarce, take few messages, because most would have to be put back.
+        // While permits are scarce, take few messages, because most would have to be put back.
         calls_per_take = (calls * 2).clamp(1, MAX_CALLS_PER_TAKE);
         finished.flush(&queue);
         tokio::task::yield_now().await;

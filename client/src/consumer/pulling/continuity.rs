@@ -120,8 +120,8 @@ impl Continuity {
     }
 
     /// For each checkpoint, searches for the first message stored after its time. If that message lies before the
-    /// checkpoint's offset, offsets were reused, and the message's offset is returned. The result is never below the
-    /// offset of a checkpoint that has passed this test.
+    /// checkpoint's offset, offsets were reused, and the message's offset is returned. If the first checkpoint is
+    /// intact, the result is at least its offset.
     async fn find_divergence(
         &self,
         core: &Core,

@@ -54,7 +54,7 @@ pub(in crate::consumer) async fn follow_group_pause(assignment: Arc<Assignment>)
     }
 }
 
-/// By the address of their broker: the queues that hold messages, or are known to be paused.
+/// The queues that hold messages or are known to be paused, grouped by their broker's address.
 fn slots_with_messages(assignment: &Assignment) -> BTreeMap<String, Vec<Arc<QueueSlot>>> {
     let routes = &assignment.membership().core.routes;
     let mut by_address = BTreeMap::<_, Vec<_>>::new();

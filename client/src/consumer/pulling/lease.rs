@@ -19,6 +19,7 @@ const EXPIRES_AFTER: Duration = Duration::from_secs(55);
 #[derive(Clone)]
 pub(super) enum LockState {
     Requested,
+    /// The lock request has failed with this error.
     Unavailable(Error),
     Refused(LockHolder),
     Held {

@@ -222,8 +222,8 @@ impl BrokerLocks {
         }
     }
 
-    /// A concurrent consumer that has waited for `HANDOVER_TIME` takes the lock from a former member. A renewal never
-    /// takes a lock from another client.
+    /// A concurrent consumer that has waited for `HANDOVER_TIME` may take the lock from a client that has left the
+    /// group. A renewal never takes a lock from another client.
     fn lock_mode_of(&self, entry: &ClaimEntry) -> LockMode {
         let is_held = matches!(*entry.state.borrow(), LockState::Held { .. });
         if is_held

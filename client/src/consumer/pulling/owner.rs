@@ -1,5 +1,5 @@
-//! The task that manages one assigned queue, `run_queue`: it locks the queue, reads its offset, consumes it, drains it,
-//! commits, and unlocks it. The next owner reads the offset only after it has the lock, and so does not get the
+//! `run_queue` is the task that manages one assigned queue. It locks the queue, reads its offset, consumes it, drains
+//! it, commits, and unlocks it. The next owner reads the offset only after it has the lock, and so does not get the
 //! consumed messages again.
 //!
 //! Three cancellation tokens end the work step by step:
@@ -149,8 +149,8 @@ impl QueueRunner {
         self.open(slot, start, continuity, lease)
     }
 
-    /// An ordered consumer must not overlap with another owner, so it waits indefinitely. For a concurrent consumer the
-    /// lock only avoids duplicates, so it proceeds without the lock in two cases:
+    /// Waits for the queue's lock. An ordered consumer must not overlap with another owner, so it waits indefinitely.
+    /// For a concurrent consumer the lock only avoids duplicates, so it proceeds without the lock in two cases:
     ///
     /// - The broker grants no locks (as on a slave), and `HANDOVER_TIME` is over.
     /// - The broker does not say whether the holder is alive, and the holder has had time to drain and hand over.

@@ -132,9 +132,9 @@ impl Poller {
         batches.into_iter().flatten().for_each(finish);
     }
 
-    /// Finishes this clone's messages. A clone that has never polled presumably only controls the consumer, so it
-    /// finishes the messages of the other clones. It does so only if at most `max_others` live clones have polled.
-    /// `commit` sets no limit, and `shutdown` passes 1.
+    /// Finishes this clone's messages. A clone that has never polled is probably used only to commit or to shut down,
+    /// so it finishes the messages of the other clones. It does so only if at most `max_others` live clones have
+    /// polled. `commit` sets no limit, and `shutdown` passes 1.
     pub(in crate::consumer) fn finish_own_or_others(&self, max_others: usize) {
         self.finish_own();
         let mut unfinished = self.polls.unfinished.lock();
@@ -172,8 +172,8 @@ impl Drop for Poller {
             return;
         }
         // The reason for the drop is unknown, so the clone counts as temporary only if three signs agree. No other live
-        // clone has polled, as it would have in a pool of workers. The thread is not panicking. And the application
-        // still holds all messages of the last poll.
+        // clone has polled, so this is no pool of workers. The thread is not panicking. And the application still holds
+        // all messages of the last poll.
         if unfinished.is_empty()
             && !std::thread::panicking()
             && last.messages.iter().all(Delivery::has_clone)

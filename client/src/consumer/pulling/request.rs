@@ -142,8 +142,9 @@ impl Pull<'_> {
         let subscription = self.subscription.map(Arc::as_ref);
         let has_uploaded_filter = self.has_uploaded_filter();
         let committable = self.queue.committable();
-        // While a consumer with a handler owns the queue, its pulls from the master also commit the offset. It never
-        // does so through a filter server: that commit might arrive after a newer one that was sent directly.
+        // A pull from the master also commits the offset, if the consumer has a handler and still owns the queue. A
+        // pull through a filter server never commits: that commit might arrive after a newer one that was sent
+        // directly.
         let commit = !self.is_polled
             && !broker.is_slave
             && !has_uploaded_filter

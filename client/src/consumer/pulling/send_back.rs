@@ -21,6 +21,7 @@ use crate::timers::ms_text;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 const DEFAULT_RETRIES: i32 = 16;
+/// The delay level of a message's first retry. Each further retry is one level higher.
 const FIRST_RETRY_LEVEL: i32 = 3;
 
 pub(super) struct SendBack<'a> {
@@ -113,7 +114,7 @@ impl<'a> SendBack<'a> {
 
     async fn send_retry(&self, delivery: &Delivery, delay_property: (&str, String)) -> Result<()> {
         // The copy's attempt count already includes this failure, so raise the limit by one, or the broker would
-        // dead-letter it one attempt early.
+        // dead-letter the copy one attempt early.
         let limit = self.max_retries.saturating_add(1);
         self.send_copy(delivery, limit, Some(delay_property)).await
     }

@@ -94,8 +94,8 @@ impl StartOffsets {
         let has_local_offsets =
             matches!(&self.store, OffsetStore::File(file) if file.has_topic(topic));
         // Record no fallbacks, so that queues without an offset are read from the beginning. That is right for the
-        // retry topic, whose messages must all be consumed, and for a topic that a broadcasting consumer has read
-        // before, as its offset file shows.
+        // retry topic, whose messages must all be consumed. It is also right if a broadcasting consumer has read the
+        // topic before, since a queue that is missing from its offset file is then a new one.
         if has_local_offsets || topic.starts_with(name::RETRY_PREFIX) {
             return;
         }
@@ -157,8 +157,8 @@ impl StartOffsets {
     /// Commits the recorded end offsets of the queues in which the group has no offset. Otherwise a member that
     /// subscribes later could be assigned such a queue, start at a later end, and skip messages.
     ///
-    /// Does nothing if any fallback is a time. It may be one because the lookup of an end offset has failed, and a
-    /// commit would wait for the same broker again. Each queue's offset is then committed when the queue is assigned.
+    /// Does nothing if any fallback is a time. That happens, for example, if a broker has not returned an end offset,
+    /// and a commit would wait for that broker again. Each queue's offset is then committed when the queue is assigned.
     pub(super) async fn commit_end_offsets(&self, topic: &str) {
         let fallbacks = self.fallbacks_of(topic);
         if !fallbacks
@@ -266,7 +266,7 @@ async fn is_at_added_broker(core: &Arc<Core>, group: &str, queue: &MessageQueue)
                 .await
                 .ok()?
                 .filter(|offset| *offset > 0)?;
-            // Search our queue for the time of that last consumed message. If the search returns the queue's first
+            // Search `queue` for the time of that last consumed message. If the search returns the queue's first
             // offset, assume that the queue began after that message.
             let nearest_offset = core
                 .offset_at(

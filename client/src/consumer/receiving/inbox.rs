@@ -50,6 +50,7 @@ pub(in crate::consumer) struct Inbox {
     receiving: ReceiveSettings,
     state: Mutex<State>,
     state_changed: Notify,
+    /// The running `fetch` tasks.
     requests: TaskTracker,
     pub(super) handlers: TaskTracker,
 }
@@ -451,8 +452,8 @@ impl Inbox {
             .received_queues(group)
             .await
             .ok()?;
-        // A problem may mean that a broker is missing from the sum. These two kinds of error do not, because the broker
-        // still answers.
+        // A problem may mean that a broker is missing from the sum. With `ReceiveLimit` and `Stalled`, however, the
+        // broker still answers.
         let hides_lag =
             |error: &Error| !matches!(error, Error::ReceiveLimit { .. } | Error::Stalled { .. });
         let status = self.membership().status();
@@ -506,8 +507,8 @@ impl Inbox {
     }
 }
 
-/// When the last answer is due, among the unanswered requests whose hold time has ended. `None` if there are no such
-/// requests, or all are overdue.
+/// Among the unanswered requests whose hold time has ended, the latest time at which an answer is due. `None` if there
+/// are no such requests, or all are overdue.
 fn last_answer_due(state: &State, now: Instant) -> Option<Instant> {
     let due = state
         .sources

@@ -59,8 +59,8 @@ impl Entry {
             (DeliveryState::Held { .. }, _) => true,
             // Without ordering, no later message waits for a retry.
             (DeliveryState::Returned, _) if !progress.is_ordered => false,
-            // If `oldest` is this message, the message blocks the queue. If `oldest` is a later message, this message
-            // is done.
+            // The message blocks the queue if it is the oldest unacknowledged one. If the oldest is a later one, this
+            // message is done.
             (_, Some(oldest)) if oldest >= offset => oldest == offset,
             // The broker reports no offset, or an earlier one, so this message's state is unknown. Keep tracking it for
             // a limited time.
