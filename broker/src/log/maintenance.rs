@@ -18,6 +18,7 @@ use crate::log::journal::{Activity, Gap, StoreLog, Writer};
 
 use super::Log;
 
+/// The disk counts as nearly full if it has room for fewer than this many log files.
 const LOW_SPACE_FILES: i64 = 4;
 
 impl Log {
@@ -53,8 +54,8 @@ impl Log {
         self.archive_from.store(from, Ordering::Release);
     }
 
-    /// Tells retention from which offset on it must keep the log. That is the lowest offset needed by the snapshot, the
-    /// archive or the waiting messages.
+    /// Tells retention from which offset on it must keep the log. The snapshot, the archive and the waiting messages
+    /// each need the log from some offset on, and the lowest offset counts.
     ///
     /// - `reserve` is called with the maximum size of the next snapshot, to reserve disk space for it.
     /// - `others_keep_from` is called with the offset up to which the log is flushed and replicated. It returns the

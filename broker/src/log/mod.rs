@@ -60,7 +60,7 @@ pub(crate) struct Log {
     pub(crate) standby: standby::StandbyWatch,
     freshness: Mutex<Freshness>,
     tick_error: Mutex<Option<String>>,
-    /// Whether a slave has asked for a snapshot.
+    /// Set by `request_snapshot`, so that the next tick writes a snapshot.
     snapshot_requested: AtomicBool,
     /// The log from this offset on must be kept, because it is not uploaded to the archive yet.
     archive_from: AtomicI64,

@@ -19,9 +19,9 @@ impl Log {
     /// Makes a purge final in the archive. The caller has already raised the topic's low watermark, but archived
     /// messages below it would stay recoverable for a grace period, like expired ones.
     ///
-    /// If `before_ms` is `None`, everything below the watermark becomes unrecoverable. But expiry may already have
-    /// moved the watermark past the time of the purge. The caller then passes that time as `before_ms`, and segments
-    /// that begin at or after it stay recoverable.
+    /// If `before_ms` is `None`, everything below the watermark becomes unrecoverable. But a purge up to some time may
+    /// find that expiry has already moved the watermark past that time. The caller then passes the time as `before_ms`,
+    /// and segments that begin at or after it stay recoverable.
     pub(crate) fn record_purge(
         &self,
         topic: &str,
@@ -42,9 +42,8 @@ impl Log {
 
     /// Whether a record's message has expired, was purged, or was deleted with its topic.
     ///
-    /// A waiting message can be looked up too, because its sender got the id of its record in the internal topic. That
-    /// record is gone if its target topic was deleted. The target's low watermark applies only after the record's wait
-    /// is over.
+    /// A client can look up a waiting message too, by the id of its record in the internal topic. That record is gone
+    /// if its target topic was deleted. The target's low watermark applies only after the record's wait is over.
     pub(crate) fn is_gone(&self, message: &MessageView) -> bool {
         let tables = self.tables();
         let log_offset = message.physical_offset();

@@ -22,8 +22,8 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(3);
 /// Bytes checked in one step. The store reads 1 MiB at a time. A step is slightly smaller, so that the same read also
 /// covers a record that crosses the step's end.
 const STEP_BYTES: u64 = 960 << 10;
-/// The minimum time between the starts of two passes, as the time needed to scrub this many log files. It keeps a small
-/// log from being scrubbed continuously.
+/// Two passes start at least as far apart as it takes to scrub this many log files. That keeps a small log from being
+/// scrubbed continuously.
 const MIN_FILES_PER_PASS: i64 = 16;
 
 #[derive(Debug, Default)]

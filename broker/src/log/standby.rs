@@ -14,7 +14,7 @@ const MAX_LAG: Duration = Duration::from_secs(30);
 /// What this master knows about the standby's copy. Times are ms since 1970.
 #[derive(Clone, Copy)]
 enum Known {
-    /// The standby has not reported since this broker became master, at this time.
+    /// The standby has not reported since this broker became master. Holds the time at which it became master.
     SilentSince(i64),
     /// The standby has all messages that were acknowledged by this time.
     CopiedUntil(i64),

@@ -26,7 +26,7 @@ impl Metadata {
         Ok(self.archive_retention_change(&config, &topic.topic_name, hours))
     }
 
-    /// The change that sets a topic's retention in the archive table: to `hours`, or to 0 if the commit log keeps
+    /// The change that sets a topic's retention in the archive table: to `hours`, or to 0 if the commit log alone keeps
     /// messages that long. `None` if the table already has that value.
     pub(super) fn archive_retention_change(
         &self,

@@ -143,7 +143,7 @@ impl Metadata {
         }
         let entry: TopicEntry = entry.decode().unwrap_or_default();
         // Copy the attributes that this broker supports. An error about unsupported ones can be ignored here: the
-        // catalog entry is then reported as not yet applied.
+        // catalog entry is reported as pending anyway.
         let _ = self.set_supported_attributes(&mut topic, entry.attributes);
         Ok(topic)
     }

@@ -1,6 +1,6 @@
 //! Handles requests that shorten the retention of topics, through the topic attribute `reserve.time` or through broker
-//! settings. A reduction removes messages, so a reduction through the attribute needs the right to delete the topic.
-//! Broker settings need an admin anyway.
+//! settings. A reduction removes messages, so shortening `reserve.time` needs the right to delete the topic. Broker
+//! settings need an admin anyway.
 //!
 //! Lowering the configured retention alone leaves an archived topic's messages in place. The request must lower the
 //! recorded retention too. The request's handler calls these functions:
@@ -190,7 +190,8 @@ impl Metadata {
     }
 
     /// The changes of the archive table for the retry topics of the groups that read the reduced topic. A retry topic
-    /// inherits its retention. So if it has the reduced topic's old retention, that is recomputed.
+    /// inherits its retention from its group's topics. So its retention is recomputed if it equals the reduced topic's
+    /// old one.
     fn retry_topic_reductions(&self, reduction: &RetentionReduction) -> Vec<Change> {
         let config = self.config.to_arc();
         let tables = self.log.tables();

@@ -100,7 +100,7 @@ fn topic_group_pairs(broker: &Broker) -> BTreeSet<(String, String)> {
 }
 
 /// The group's progress in each queue. If the group has no offset in a queue, the offset at which it would start is
-/// looked up. Without `within_budget`, that lookup is skipped and the lag is reported as 0.
+/// looked up. If `within_budget` is false, that lookup is skipped and the lag is reported as 0.
 fn progress_by_queue(
     broker: &Broker,
     topic: &str,

@@ -21,8 +21,8 @@ use super::{Opened, Opener};
 
 impl Opener<'_> {
     /// After a crash, recovery cannot always tell an interrupted write at the log's end from damage to acknowledged
-    /// records. In that case this fetches the records from the doubtful offset to the end of the file, if another
-    /// member has them. Does not wait for absent members, because any killed process can leave such a tail.
+    /// records. If so, this fetches the records from the doubtful offset to the end of the file, if another member has
+    /// them. It does not wait for absent members, because any killed process can leave such a tail.
     pub(super) fn patch_for_suspect_tail(&self, store: &Store) -> Option<Patch> {
         let DoubtfulEnd { at, epoch } = DoubtfulEnd::of(store, self.store_config.role)?;
         let log = store.log();

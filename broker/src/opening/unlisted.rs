@@ -1,8 +1,8 @@
 //! Repairs `tables.archived` at startup, after records of the journal were lost.
 //!
 //! The table lists the range of archived offsets of each queue. If the record of a queue's latest upload is lost, that
-//! range ends too early, and later segments would record the wrong end. If that was the queue's only upload, consumers
-//! would silently skip its messages.
+//! range ends too early, and later segments would record the wrong end. If that was the queue's only upload, the queue
+//! has no range, and consumers would silently skip its archived messages.
 
 use minimq_store::Store;
 

@@ -59,7 +59,7 @@ struct EncodedRegistration {
     bytes: Bytes,
     crc: i32,
     is_compressed: bool,
-    /// Set if a slave has left its topics out of the body: its `brokerId`. The request must carry this id even if the
+    /// The `brokerId` of a slave that has left its topics out of the body. The request must carry this id even if the
     /// broker has become master since. Otherwise the name server would remove all its routes. A new master registers
     /// again anyway.
     slave_id: Option<i64>,
@@ -144,8 +144,8 @@ impl Registrar {
         calls.shutdown().await;
     }
 
-    /// Sends registrations until the broker stops. Topic changes are numbered, starting with the broker's startup. Each
-    /// name server has at most one call in flight, and its next call carries the changes that it lacks.
+    /// Sends registrations until the broker stops. Topic changes are numbered from the broker's startup on. Each name
+    /// server has at most one call in flight, and its next call carries the changes that it lacks.
     async fn register_changes(self: &Arc<Self>, calls: &mut JoinSet<(String, CallOutcome)>) {
         let mut servers = NameServers::default();
         // The name servers for which a task in `reconnects` watches the connection.

@@ -78,8 +78,8 @@ impl NameServers {
     }
 
     /// Returns the name servers to call, and marks their calls as started. A server is called if it has no running
-    /// call, and lacks changes or is due for a retry. Each comes with the number of changes that it lacks, or `None` if
-    /// it needs the whole table anyway.
+    /// call, and lacks changes or is due for a retry. Each name comes with the number of changes that it lacks, or
+    /// `None` if it needs the whole table anyway.
     pub(super) fn start_due_calls(
         &mut self,
         latest_change: u64,

@@ -89,8 +89,8 @@ impl Retention {
         self.stopping.run_until_cancelled(work).await;
     }
 
-    /// A round runs once a minute, and sooner after a failure or a change of any topic. That holds for both tiers:
-    /// `expire` applies the archive's longer period to each topic separately.
+    /// A round runs once a minute, and sooner after a failure or a change of any topic. That holds for the archive's
+    /// tier too. Within a round, `expire` skips each topic whose longer period has not passed.
     fn is_round_due(&self, tier: Tier) -> bool {
         let version = self.topics.version();
         let now_ms = self.clock.now_ms();

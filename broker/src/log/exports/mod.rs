@@ -1,6 +1,6 @@
 //! Tracks who wrote the JSON metadata files in `config/`. At startup an export is ignored, since the journal has the
-//! same data. A *foreign* file, written by an operator, RocketMQ or an earlier release, may be imported and replace its
-//! table.
+//! same data. A *foreign* file, written by an operator, RocketMQ or an earlier release, may be imported, and then
+//! replaces its table.
 //!
 //! `config/exported.properties` lists the CRC-32 of each export. It is updated before the export is written, with the
 //! checksums of both the old and the new content, so that a crash in between does not make the export look foreign.

@@ -31,9 +31,9 @@ const MAX_BODY_LEN: usize = 256 << 10;
 /// Upper bound for the bytes that a record takes besides its body, including the end-of-file marker and the checksum
 /// (`SEAL_LEN`).
 pub(super) const RECORD_OVERHEAD: usize = 128 + SEAL_LEN;
-/// Maximum number of log bytes that a new master scans for copies of waiting messages, to recover progress that is not
-/// in the journal yet. A master journals progress promptly, so this limit is reached only if a broker without a journal
-/// has continued the log.
+/// Maximum number of log bytes that a new master scans for copies of waiting messages. The scan recovers progress that
+/// is not in the journal yet. A master journals progress promptly, so this limit is reached only if a broker without a
+/// journal has continued the log.
 const COPY_SCAN_LEN: i64 = 1 << 30;
 /// When the disk is full, `1 / RESERVE_DIVISOR` of a log file stays reserved for the journal.
 const RESERVE_DIVISOR: i64 = 16;
@@ -167,7 +167,7 @@ impl StoreLog {
             Some(gap.at + i64::from(u32::from_be_bytes(*size.first_chunk()?)))
         };
         // Prefer a damaged range that the store knows. Otherwise use the record's own range. If recovery has truncated
-        // more than this record, begin the range at the end of the log.
+        // the log before this record, begin the range at the end of the log.
         known
             .find(|part| part.contains(&gap.at))
             .or_else(|| Some(gap.at.min(self.end())..gap.end.or_else(stated_end)?))
@@ -264,7 +264,7 @@ impl JournalLog for StoreLog {
     }
 
     fn max_body_len(&self) -> usize {
-        // Small records leave little unused at the end of a file.
+        // Small records leave little unused space at the end of a file.
         MAX_BODY_LEN.min((self.store.log().file_size() as usize / 4).max(512) - RECORD_OVERHEAD)
     }
 

@@ -31,7 +31,7 @@ impl<L: JournalLog> Journal<L> {
             return Ok(());
         }
         // Find the newest snapshot through the header of the last readable record. If there is no snapshot (-1) or it
-        // is deleted, replay from that last record, which serves only to find gaps.
+        // is deleted, replay from that last record. That replay serves only to find gaps.
         let end = self.log.last_below(i64::MAX)?.map_or(0, |last| last.end);
         let newest = self.last_header_below(end)?;
         let snapshot_start = newest
@@ -99,7 +99,8 @@ impl<L: JournalLog> Journal<L> {
             };
             // Apply ordinary changes, and the parts of the snapshot at `range.start`; skip the parts of later
             // snapshots. While a snapshot is being written, headers still point to the complete one before it. So the
-            // first snapshot's parts point below the range, and come before any end record has set `state.snapshot`.
+            // first snapshot's parts have two signs: they point below the range, and no end record has set
+            // `state.snapshot` yet.
             let is_of_first_snapshot = state.snapshot.is_none() && header.snapshot < range.start;
             if header.kind == RecordKind::Changes || is_of_first_snapshot {
                 for change in changes {

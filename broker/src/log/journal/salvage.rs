@@ -57,9 +57,8 @@ impl Journal<StoreLog> {
         let mut may_lack_in_flight_state = false;
         for gap in &gaps {
             let unverified = self.decode_unchecked(gap);
-            // The gap is a part of the newest snapshot, and the older snapshot was loaded instead, so nothing is lost.
-            // The record's kind alone does not prove this, because the kind itself may be damaged; its position is
-            // checked too.
+            // Nothing is lost if the gap is a part of the newest snapshot, and the older snapshot was loaded instead.
+            // The record's kind may itself be damaged, so its position is checked too.
             if !is_snapshot_incomplete
                 && is_in_snapshot(gap)
                 && unverified
@@ -77,9 +76,8 @@ impl Journal<StoreLog> {
                 unverified.is_none_or(|record| record.changes.iter().any(is_pop_delivery));
         }
         if may_lack_in_flight_state {
-            // A lost record may have listed unacknowledged messages. The group's read position could already be past
-            // them, and they would never be redelivered. So forget the POP state of all groups and topics
-            // (`None, None`).
+            // A lost record may have listed unacknowledged messages. The group's cursor could already be past them, and
+            // they would never be redelivered. So forget the receive state of all groups and topics (`None, None`).
             self.tables.in_flight.forget(None, None);
             lines.push("groups that receive go on at their oldest unacknowledged message, so they may get later ones \
                         again".to_owned());

@@ -91,8 +91,8 @@ impl<L: JournalLog> Writer<'_, L> {
     pub(crate) fn ensure_initial_snapshot(&mut self) -> Result<(), Refusal> {
         if self.state.source != TableSource::Log {
             self.journal.refuse_snapshot_without_room()?;
-            // The callback runs between the snapshot's parts, and here does not release the lock: another writer would
-            // still find no snapshot, and begin a second one.
+            // The callback runs between the snapshot's parts. It must not release the lock here: another writer would
+            // find no snapshot yet, and begin a second one.
             self.append_snapshot(RecordKind::ReplacingSnapshotEnd, |_| Ok(()))?;
             // The snapshot has the whole state, so unreadable parts of the earlier journal (`gaps`), markers and
             // buffered progress no longer matter.
@@ -109,8 +109,8 @@ impl<L: JournalLog> Writer<'_, L> {
     /// `CopiesFollow` marker precedes them.
     pub(crate) fn before_copies(&mut self) -> Result<(), Refusal> {
         self.ensure_initial_snapshot()?;
-        // A recent marker covers these copies too. A failed append may leave an old marker behind. That one does not
-        // cover them, because a new master scans only the log near the marker.
+        // A recent marker covers these copies too. An old one, which a failed append may have left behind, does not: a
+        // new master scans only the log near the marker.
         let log = &self.journal.log;
         if self
             .state

@@ -11,8 +11,8 @@ use super::{Slave, Slaves, State};
 
 const MAX_SLAVES: usize = 64;
 /// Maximum number of IP addresses with an `AddressHistory`. A reconnecting RocketMQ slave may have a log beyond
-/// `end_at_start`. Its history shows that it got this part from the current run of the master, so these are not
-/// messages that the master lost in a crash. Without a history, such a slave is refused.
+/// `end_at_start`. That part could be messages that the master lost in a crash. The slave is accepted only if its
+/// history shows that the master has sent it that part since starting.
 const MAX_KNOWN_ADDRESSES: usize = 1024;
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(60);
 

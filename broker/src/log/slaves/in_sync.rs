@@ -25,7 +25,7 @@ use std::time::Duration;
 use minimq_store::Member;
 
 /// A slave starts to count when its lag is at most the maximum lag divided by this, plus the time of
-/// `UNAVOIDABLE_SYNCS`. The limit is low, because confirmations then stall until the slave has caught up.
+/// `UNAVOIDABLE_SYNCS`. The limit is low, because once a slave counts, confirmations stall until it has caught up.
 const JOIN_LAG_DIVISOR: u32 = 8;
 /// Under load, a new message waits for this many fsyncs on a slave: the one that is running, and then its own.
 const UNAVOIDABLE_SYNCS: u32 = 2;
@@ -98,8 +98,8 @@ struct SlaveProgress {
     /// When the slave was last caught up.
     last_caught_up: Option<Duration>,
     /// A log end of the master, and the time at which it was sampled. Under steady load a slave may never reach the
-    /// current end, so its lag is measured against this sample: once it reaches that offset, it was caught up as of
-    /// that time, and a new sample is taken.
+    /// current end, so its lag is measured against this sample. Once the slave reaches the sampled offset, it counts as
+    /// caught up at the sampled time, and a new sample is taken.
     catch_up_target: (i64, Duration),
     keeps_up: bool,
     /// Whether the slave belongs in the in-sync set: it keeps up and is fast or needed, or it stalls together with the
@@ -218,7 +218,7 @@ impl InSync {
         let mut desired: BTreeSet<i64> = desired.map(|slave| slave.member.broker_id).collect();
         let committed = self.committed.as_mut()?;
         // A new master keeps the committed slaves until they have had time to connect, unless they are shutting down.
-        // It does not keep them if it needs all of them for `min_in_sync`: sends would then wait for that time,
+        // It does not keep them if it needs all of them for `min_in_sync`. Sends would then wait for an absent slave,
         // although another slave may be ready.
         if !self.is_connect_grace_over && committed.slaves.len() >= min_in_sync {
             let leaves = |id: &&i64| {

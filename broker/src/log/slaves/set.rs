@@ -3,8 +3,8 @@
 //!
 //! - Reads. Unconfirmed messages are hidden from consumers by the log's *dispatch cap*, which is controlled only here.
 //!   A slave takes its cap from its master.
-//! - Writes. Sends are refused while too few brokers are in sync, or while the master has no running lease from one of
-//!   the electable slaves. Without that lease, there might be two masters.
+//! - Writes. Sends are refused while too few brokers are in sync, or while the lease from any electable slave is
+//!   missing or expired. Without that lease, there might be two masters.
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::PathBuf;
@@ -20,8 +20,8 @@ use crate::config::{BrokerConfig, BrokerRole, WhenAlone};
 
 use super::in_sync::{InSync, SyncInputs, usable_lease};
 
-/// A longer time between two updates counts only as this long, because it means that this process was stalled, not its
-/// slaves.
+/// A longer time between two updates counts only as this long. Such a pause means that this process was stalled, and
+/// must not count as lag of its slaves.
 const MAX_TIME_STEP: Duration = Duration::from_secs(1);
 
 /// Whether this master may have lost the end of its log in a power cut. It must then copy that end back from its slaves
@@ -34,7 +34,7 @@ pub(crate) fn must_restore(config: &BrokerConfig, store: &Store) -> bool {
             .is_some_and(|epoch_state| !epoch_state.intact)
 }
 
-/// The in-sync set and the leases, from which reads and writes are restricted. `store` is `None` only in tests.
+/// Restricts the store's reads and writes according to the in-sync set and the leases. `store` is `None` only in tests.
 #[derive(Debug, Default)]
 pub(crate) struct ReplicationGate {
     store: Option<Arc<Store>>,
@@ -198,8 +198,8 @@ impl ReplicationGate {
         if let (None, Some(confirmed)) = (self.confirmed_limit, limit) {
             log.set_dispatch_cap(Some(PhysicalOffset(confirmed)));
             // There was no limit until now, as before the first slave joins. Consumers may thus have read up to the end
-            // of the log, and that much has to count as confirmed. The cap was set before the end is read here, so that
-            // no later message can become visible.
+            // of the log, and that much has to count as confirmed. The cap is set before that end is read, so that no
+            // later message can become visible.
             self.in_sync.confirm(log.max_offset().get());
             limit = self.in_sync.confirmed_limit(self.min_in_sync());
         }
