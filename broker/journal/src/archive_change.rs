@@ -67,7 +67,7 @@ pub enum ArchiveEdit {
     /// The messages below this low watermark were purged: unlike expired messages, they can never be recovered.
     Purged(LowWatermark),
     /// After a restore from a backup, the topic's messages in this range of log offsets were dropped from the local
-    /// consume queues, because the archive has them, and also has newer ones.
+    /// consume queues. The archive has these messages, and newer ones too.
     Restored(Range<i64>),
 }
 

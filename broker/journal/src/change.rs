@@ -65,8 +65,8 @@ pub enum Change {
         group: String,
         topic: Option<String>,
     },
-    /// Records that a group seemed new, and so has started after a topic's first message. If it turns out to have read
-    /// the topic at other brokers already, it is rewound, and another such change removes the record.
+    /// Records that a group seemed new, and so has started after a topic's first message. If the group turns out to
+    /// have read the topic at other brokers already, it is rewound. A second `LateStart` then removes the entry.
     LateStart(LateStart),
     /// A group no longer subscribes to a topic for which it has offsets, or subscribes to it again.
     DroppedTopic(DroppedTopic),
@@ -96,8 +96,8 @@ pub enum Change {
     /// The transactions whose first half messages have these queue offsets have ended.
     TransactionsEnded(Range<i64>),
     /// A delayed or transactional message is delivered by appending a copy of it to the log, and the journal records
-    /// that delivery later. This marker says that such unrecorded copies may follow, so a new master must scan for
-    /// them.
+    /// that delivery later. This marker says that copies with an unrecorded delivery may follow, so a new master must
+    /// scan for them.
     CopiesFollow,
     /// Cancels `CopiesFollow`: the journal now records the delivery of all earlier copies.
     CopiesRecorded,

@@ -19,7 +19,7 @@ pub struct Gap {
     /// The log offset of the record; for a deleted snapshot, where the log begins.
     pub at: i64,
     /// The end offset of the record, if known. It is unknown for a deleted snapshot. It is also unknown for a missing
-    /// record, since the next journal record names only its start.
+    /// record, since the next journal record says only where the missing one starts.
     pub end: Option<i64>,
     pub cause: GapCause,
 }

@@ -2,7 +2,7 @@
 //! new, intact snapshot. Its lines are:
 //!
 //! * `lost FROM TO`: crash recovery has truncated the journal's last record, which had this log range. The log shows no
-//!   trace of that, so later starts would not notice the loss without this line.
+//!   trace of the record, so later starts would not notice the loss without this line.
 //! * `accepted OFFSET`: an operator has accepted the loss of the record at this log offset.
 
 use std::collections::BTreeSet;

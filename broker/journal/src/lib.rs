@@ -9,7 +9,7 @@
 //! |---|---|
 //! | `record` | a record: a header and changes |
 //! | `change` | the kinds of change, and their encoding |
-//! | `…_change`, `corrections` | what some kinds carry |
+//! | `…_change`, `corrections` | the data that some kinds of change carry |
 //! | `compat_encoding` | newer kinds, stored as older ones |
 //! | `origin` | marks the journal's records, and the other records that a broker writes itself |
 //! | `gap`, `gap_file`, `check` | gaps, the file that remembers them, and the offline check |

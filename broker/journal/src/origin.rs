@@ -12,6 +12,7 @@ use minimq_protocol::name;
 
 use crate::change::Change;
 
+/// In the origin of a delayed message, this many low bits of the value hold the level.
 const LEVEL_BITS: u32 = 16;
 
 /// Why the broker wrote a record. A transaction is identified by the queue offset of its first half message, even after

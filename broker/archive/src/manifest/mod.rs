@@ -46,8 +46,8 @@ pub struct TopicManifest {
     /// Expired segments are deleted only after a grace period. An entry `(offset, time)` means that the segments up to
     /// that log offset expired at least `time` ago.
     pub expired: BTreeMap<i64, Duration>,
-    /// When a broker takes over the archive, it may leave some of the previous owner's segments unused. For each of
-    /// these, maps its upload id to the log offset at which the new owner's list of segments ended.
+    /// When a broker takes over the archive, it may leave some of the previous owner's segments unused. The key is the
+    /// upload id of such a segment. The value is the log offset at which the new owner's list of segments ended.
     pub abandoned: BTreeMap<u64, i64>,
 }
 

@@ -13,8 +13,10 @@ use crate::segment::{BLOCK_LENGTH, BlockInfo};
 
 /// Maximum read-ahead distance, in bytes of records. At 30 ms per request, this allows reading 200 MB/s in one queue.
 const MAX_DISTANCE: usize = 6 << 20;
+/// The distance grows by this factor with each block that a consumer enters.
 const GROWTH_FACTOR: usize = 4;
 const BLOCKS_PER_REQUEST: usize = 4;
+/// Read-ahead covers at most this many segments.
 const MAX_SEGMENTS: usize = 16;
 /// A consumer that has not read for this long gives up its share of the cache.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -39,8 +41,8 @@ impl Streams {
         self.0.hasher().hash_one((topic, queue_id, offset))
     }
 
-    /// Returns the number of streams if their current blocks fill more than half of the cache. Together with prefetched
-    /// blocks, they may then evict each other.
+    /// Returns the number of streams if their current blocks fill more than half of the cache. Current and prefetched
+    /// blocks may then evict each other.
     fn count_if_cache_is_tight(&self, cache_bytes: usize) -> Option<usize> {
         let bytes: usize = self
             .0

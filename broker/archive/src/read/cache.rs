@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 /// How long a failed load stays cached, so that readers that retry at once do not flood the storage.
 const FAILURE_TTL: Duration = Duration::from_millis(500);
-/// Bytes charged for each part on top of its own size, for its slot or its error message.
+/// Bytes charged for each part on top of its own size, to cover its `Slot` and any error message.
 const SLOT_OVERHEAD_BYTES: usize = 512;
 
 /// (Segment id, number of the part within the segment). The id is a hash of topic and segment.
@@ -21,6 +21,7 @@ pub(super) type Key = (u64, usize);
 
 type LoadResult<T> = Result<Arc<T>, Arc<io::Error>>;
 
+/// A part as a reader gets it: either the result of its load, or a future for that result.
 pub(super) enum Part<T> {
     Loaded(LoadResult<T>),
     Loading(Shared<oneshot::Receiver<LoadResult<T>>>),

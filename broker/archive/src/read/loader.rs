@@ -251,7 +251,7 @@ impl Loader {
             if self.spill_containing(key).is_none() {
                 self.thrashing.lock().record_miss(key, offset);
                 // The spill file is normally sized by the number of consumers that read-ahead tracks. Read-ahead
-                // forgets consumers that pull rarely, so request the maximum size.
+                // forgets consumers that pull rarely, so its count may be too low. Request the maximum size instead.
                 if self.is_thrashing() {
                     self.activate_spill(usize::MAX);
                 }

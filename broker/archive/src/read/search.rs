@@ -15,9 +15,9 @@ use crate::segment::Segment;
 use crate::segment::keys::{hash_of_key, hash_of_log_offset, keys_of, page_of};
 
 const MAX_CONCURRENT_REQUESTS: usize = 16;
-/// Each segment costs two requests.
+/// Limits a search by key, in which each segment costs two requests.
 const MAX_SEARCHED_SEGMENTS: usize = 1024;
-/// A response has room for no more.
+/// The response to a search by key has room for this many bytes of records.
 const MAX_RESULT_BYTES: usize = 16 << 20;
 
 /// What a search by key asks for.

@@ -101,7 +101,7 @@ pub async fn copy_prefix(
             }
         }
     }
-    // If a queue has no record in the copy, its end there is the offset at which it starts in the original.
+    // If a queue has no record in the copy, it ends at the offset at which it starts in the original.
     let starts = original
         .queues
         .iter()

@@ -93,7 +93,7 @@ impl BlockInfo {
 pub(crate) struct Index {
     /// The object's name, stored to detect an object that was copied or renamed to another segment's name.
     pub(crate) name: String,
-    /// The id and the next offset of each queue, by id.
+    /// The id and the next offset of each queue, sorted by id.
     pub(crate) queue_ends: Vec<(i32, i64)>,
     /// Sorted by queue id and offset.
     pub(crate) blocks: Vec<BlockInfo>,

@@ -36,6 +36,7 @@ pub(crate) fn keys_of<'a>(record: &'a RecordRef<'_>) -> impl Iterator<Item = &'a
     unique.into_iter().chain(words)
 }
 
+/// The pages divide the range of hashes evenly, so sorted entries are also in page order.
 pub(crate) fn page_of(hash: u32, page_count: usize) -> usize {
     ((u64::from(hash) * page_count as u64) >> 32) as usize
 }
@@ -81,6 +82,7 @@ fn pack_entry(hash: u32, block: usize) -> u64 {
     (u64::from(hash) << 32) | block as u64
 }
 
+/// Collects the entries of the key table while a segment is written.
 #[derive(Default)]
 pub(super) struct KeyTable(Vec<u64>);
 

@@ -252,7 +252,7 @@ impl FileUpload {
 
 impl Drop for FileUpload {
     /// Removes the temporary file on a blocking thread. An upload is often cancelled because the file system hangs, and
-    /// then the removal hangs too.
+    /// then the removal would hang the caller too.
     fn drop(&mut self) {
         if let Some(file) = self.file.take()
             && let Ok(handle) = self.threads.handle()

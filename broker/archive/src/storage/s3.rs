@@ -92,8 +92,8 @@ impl Bucket {
 
     /// Whether to retry after an error. Never for a broker's archive, since the broker retries at a higher level.
     ///
-    /// The S3 library has retries of its own, but they are limited to a few. With more, a mistyped endpoint would fail
-    /// as slowly as an outage. Also, the library does not repeat a conditional write whose connection breaks.
+    /// The S3 library's own retries are not enough. It is allowed only a few, because a mistyped endpoint would
+    /// otherwise fail as slowly as an outage. Also, it does not repeat a conditional write whose connection breaks.
     fn should_retry(&self, error: &Error) -> bool {
         let is_outage =
             s3_error::is_connection_error(error) && self.has_answered.load(Ordering::Relaxed);

@@ -22,6 +22,7 @@ const CHECK_SETTINGS: &str = "Check the bucket, and AWS_ACCESS_KEY_ID, AWS_SECRE
     AWS_ENDPOINT; an endpoint without TLS needs AWS_ALLOW_HTTP=true, one with an authority of its own SSL_CERT_FILE, \
     and a slow link a longer AWS_TIMEOUT";
 
+/// An error response of S3.
 struct Refusal {
     status: u16,
     code: String,

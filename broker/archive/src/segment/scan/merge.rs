@@ -153,7 +153,7 @@ impl<'v, V: Visitor> Merge<'v, V> {
                     });
                 } else if let Err(error) = source.load(&block).await {
                     // The block is unreadable. If it is the queue's first, the tally does not know yet where the queue
-                    // begins. This call records that, so that the block's offsets are reported as missing.
+                    // begins. This call records the beginning, so that the block's offsets are reported as missing.
                     self.tally
                         .expected_offset(block.queue_id, block.first_offset);
                     self.tally.record_unreadable(error)?;

@@ -48,6 +48,7 @@ pub(super) struct Tally<'v, V> {
     pub(super) visitor: &'v mut V,
     pub(super) summary: Summary,
     pub(super) manifest: TopicManifest,
+    /// The offset that each queue's next message should have, by queue id.
     next_offsets: BTreeMap<i32, i64>,
     connection_failures: u32,
 }
