@@ -1,6 +1,6 @@
-//! The store's part in backup and restore. A backup is a range of the commit log and a *queue list*, which has the
-//! start offsets of the consume queues and the deleted topics. A restored store rebuilds its queues and index from them
-//! when it is first opened.
+//! The store's part in backup and restore. A backup is a range of the commit log and a queue list, which has the start
+//! offsets of the consume queues and the deleted topics. A restored store rebuilds its queues and index from them when
+//! it is first opened.
 
 use std::fmt::Write as _;
 use std::io;
@@ -55,8 +55,8 @@ pub fn catalogue(store: &Store, first: i64) -> String {
 /// Filters the queue list `text` for a log that ends at `end`: drops the topic deletions after `end`, and keeps the
 /// queues' start offsets only if `with_queues` is set.
 ///
-/// A restore joins the lists of two backup runs. The start offsets come only from the run that holds the start of the
-/// restored log. The deletions come from that run and from the last one.
+/// A restore joins the queue lists of two backup runs. The run that holds the start of the restored log supplies the
+/// start offsets. The deletions come from both that run and the last run.
 pub fn catalogue_until(text: &str, end: i64, with_queues: bool) -> String {
     let is_included = |line: &&str| match line.split_once("\tdeleted\t") {
         Some((_, below)) => below.parse().is_ok_and(|below: i64| below <= end),

@@ -52,7 +52,7 @@ pub struct CheckpointContent {
     /// Queue entries and index are on disk for all records below this offset.
     pub dispatched_offset: Option<i64>,
     /// Every record below this offset has had a queue entry at some time, and its queue was listed in the file
-    /// `queues`. If the queue is no longer listed, recovery concludes that the topic was deleted.
+    /// `queues`. If such a record's queue is no longer listed, recovery concludes that the topic was deleted.
     pub entered_offset: Option<i64>,
 }
 

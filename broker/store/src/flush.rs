@@ -76,7 +76,7 @@ struct WaitQueue {
     stop: bool,
 }
 
-/// Reused by the next flush.
+/// Buffers in which `answer_waiters` divides the requests. They are kept to reuse their memory.
 #[derive(Default)]
 struct FlushScratch {
     done: Vec<FlushRequest>,
@@ -225,7 +225,7 @@ impl Flusher {
         self.deadline_wakeup.notify_all();
     }
 
-    /// Answers senders that still wait: with the failure, or as timed out.
+    /// Answers senders that still wait: with the store's failure if there is one, and otherwise with `TimedOut`.
     pub(crate) fn abandon(&self) {
         let waiting = std::mem::take(&mut self.queue.lock().waiting);
         let outcome = self

@@ -18,7 +18,7 @@ pub struct Gate {
 }
 
 /// Keeps all messages out of the log while a cluster at a second site takes over, even the broker's own copies of
-/// waiting messages. The broker shares its flag `is_up` with the gate, so the gate can never lag behind.
+/// waiting messages. The broker shares its flag `is_up` with the gate, so a change of the flag takes effect at once.
 #[derive(Debug)]
 struct Fence {
     is_up: Arc<AtomicBool>,

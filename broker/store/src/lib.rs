@@ -61,7 +61,8 @@
 //! - An *end mark* is RocketMQ's blank record, which covers the unused rest of a full log file.
 //! - The *seal* is the property `__CRC32#`, which the store adds at the end of a record, with the record's checksum.
 //! - The *preallocator* prepares pages and the next log file, the *spare*, before appends need them.
-//! - The *checkpoint* is the file that tells recovery how far log, queues and index are on disk.
+//! - The *checkpoint* is the file that tells recovery how far log, queues and index are on disk. The *queue list*
+//!   (`catalogue` in some names) is the file `queues`, which records the existing queues and the deleted topics.
 //! - An *epoch* is a range of the log that one master wrote.
 //! - A queue entry's *tags code* is the hash of the message's tag, the due time of a delayed message, or the address of
 //!   an *extension unit*. Such a unit lies in optional files beside the queue, and holds filter data and the real tags

@@ -45,8 +45,8 @@ pub fn lost_journal_end(store: &Store) -> Option<Range<i64>> {
         .get(JOURNAL_TOPIC, 0)
         .map_or(0, |queue| queue.physical_end());
     // After a crash, a queue entry may point to a record that never reached the disk, and the log just ends in zeros
-    // before it. That is no loss. That explanation is ruled out if the shutdown was clean, if recovery had to truncate
-    // data, or if the record lies within the recovered log.
+    // before it. Such a record is no loss. So a record counts as lost only if the shutdown was clean, if recovery had
+    // to truncate data, or if the record lies within the recovered log.
     let is_loss = |log_range: &Range<i64>| {
         report.clean || report.cut.is_some() || log_range.end <= report.end.get()
     };

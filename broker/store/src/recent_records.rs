@@ -25,6 +25,7 @@ const MAX_RECORDS: usize = 16 * 1024;
 const COPY_BATCH: usize = 256;
 const PREFETCH_BATCH: usize = 16;
 
+/// Where a property's value lies in the record's properties.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct ValuePosition {
     at: u16,

@@ -340,8 +340,8 @@ impl Store {
             return Ok(());
         }
         // The recreated topic may already have messages, so its queue offsets cannot simply be reset to 0. Recompute
-        // them with dispatch paused (`skip_deleted_topic`) and appends blocked (`with_queue_offsets`). Both return the
-        // result of `recompute_next_offsets`, which is false if there are no messages to delete.
+        // them with dispatch paused (`skip_deleted_topic`) and appends blocked (`with_queue_offsets`). These two calls
+        // pass on the result of `recompute_next_offsets`, which is false if there are no messages to delete.
         let recount =
             |offsets: &mut QueueOffsets| self.recompute_next_offsets(topic, below, offsets);
         let recount = || self.log_store.with_queue_offsets(recount);

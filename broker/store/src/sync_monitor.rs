@@ -23,7 +23,8 @@ const MIN_SYNCS: u32 = 3;
 const MAX_AGE: Duration = Duration::from_secs(30);
 /// Up to this many stalls within `MAX_AGE` count as accidents, and are left out of the recurring wait.
 const ACCIDENTAL_STALLS: usize = 2;
-/// The recurring wait is capped by the longest sync within this last period, so that it falls when the disk recovers.
+/// The recurring wait is capped by the longest sync within this time before the newest sync ended, so that the wait
+/// falls when the disk recovers.
 const LATEST: Duration = Duration::from_secs(1);
 /// A sync that was overdue for this long has stalled, whatever its size.
 const STALL: Duration = Duration::from_secs(1);
@@ -176,7 +177,8 @@ impl SyncMonitor {
     }
 }
 
-/// `recent` are the buckets of at least `MIN_WINDOW`, the newest first.
+/// Adds the wait and the recurring wait to `times`. `recent` are the buckets of at least `MIN_WINDOW`, the newest
+/// first.
 fn with_waits(times: SyncTimes, recent: &[&Bucket]) -> SyncTimes {
     let (start, end) = (recent[recent.len() - 1].start, recent[0].end);
     let mut squares = Vec::from_iter(recent.iter().map(|bucket| bucket.squares));

@@ -119,7 +119,8 @@ impl AppendMessage<'_> {
     }
 
     /// Returns the properties without the seal. A message carries a seal if an application has consumed it and sends it
-    /// on. `None` if there is no seal, or if the properties are invalid, so that the message will be refused.
+    /// on. `None` if there is no seal. Invalid properties also give `None`, so that `validated_len` sees them unchanged
+    /// and refuses the message.
     fn properties_without_checksum(&self) -> Option<PropertiesBuf> {
         let texts = [self.properties, self.appended_properties];
         let has_checksum = texts

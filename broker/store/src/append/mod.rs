@@ -45,7 +45,7 @@ use crate::recent_records::RecentRecord;
 use crate::region::RegionWriter;
 
 const MAX_MESSAGES_PER_LOCK: usize = 64;
-/// A single unit may be longer.
+/// One hold of the lock exceeds this only for a single unit that is longer.
 const MAX_BYTES_PER_LOCK: usize = 256 * 1024;
 /// The lock's hold time is measured for one in this many acquisitions.
 const LOCK_TIMING_INTERVAL: u64 = 64;
@@ -95,8 +95,8 @@ pub(crate) struct Appender {
     max_message_size: AtomicUsize,
     /// Bytes at the end of the last file that producers cannot use while there is no next file.
     journal_headroom: AtomicUsize,
-    /// Further bytes of the disk that are withheld from producers: for the journal, and for copying waiting messages
-    /// out of the oldest file, so that the file can be deleted.
+    /// Further bytes of the disk that are withheld from producers. They serve the journal, and the copies of waiting
+    /// messages without which the oldest file cannot be deleted.
     reserved_bytes: AtomicUsize,
     /// Whether appends of `Author::Timer` may currently use the reserved bytes.
     timer_may_use_reserve: AtomicBool,

@@ -46,6 +46,7 @@ pub enum ReplicaAppended {
 }
 
 impl ReplicaAppended {
+    /// Converts the result of an append at offset `at`, turning a misplaced append into an error.
     fn at(self, at: PhysicalOffset) -> Result<Appended, ReplicaError> {
         match self {
             Self::All { .. } => Ok(Appended::All),
@@ -188,8 +189,8 @@ impl Appender {
         Ok(Appended::All)
     }
 
-    /// Appends a *hole*: bytes of one file that are damaged in the master's log too. They are added to `damage` before
-    /// a reader can see them.
+    /// Appends a *hole*: bytes of one file that are damaged in the master's log too. Their range is added to `damage`
+    /// before a reader can see them.
     pub(crate) fn append_hole(
         &self,
         at: PhysicalOffset,

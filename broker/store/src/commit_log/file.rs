@@ -153,8 +153,8 @@ impl LogFile {
         within(from)..within(to)
     }
 
-    /// Asks the kernel, once, for more read-ahead. Called only when the file is read by system calls, so that a file
-    /// that is only appended to keeps the usual read-ahead for its page faults.
+    /// Asks the kernel, once, for more read-ahead. Called only when the file is read by system calls. A file that is
+    /// only appended to thus keeps the usual read-ahead for its page faults.
     pub(crate) fn expect_sequential_reads(&self) {
         if !self.sequential_hint.is_completed()
             && let Some(file) = self.descriptor.get()

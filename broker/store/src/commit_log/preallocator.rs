@@ -14,8 +14,8 @@
 //!
 //! With `SYNC_FLUSH` the zeros are also synced. Overwriting blocks that are already on disk changes no file system
 //! metadata, so each later flush is a single write. To keep these syncs from delaying flushes of the current file, the
-//! spare is zeroed in advance, step by step as the current file fills. Zeros are synced in the current file only if it
-//! is the first file since startup, or if messages arrive too quickly.
+//! spare is zeroed in advance, step by step as the current file fills. The current file needs such syncs only if it is
+//! the first file since startup, or if appends overtake the zeroing.
 //!
 //! Synced zeros make the disk write every byte twice, which pays off only for small flushes. So while flushes are
 //! large, the zeros are not synced, as with `ASYNC_FLUSH`.
@@ -433,7 +433,8 @@ impl Preallocator {
         }
     }
 
-    /// Returns false if there is nothing to do. Pages of the current file come first, because appends need them sooner.
+    /// Prepares one step of pages, or else zeros one step of the spare. Pages come first, because appends need them
+    /// sooner. Returns false if there is nothing to do.
     pub(crate) fn prepare_step(&self, ahead: i64) -> Result<bool, Refusal> {
         Ok(self.populate(ahead)? || self.zero_spare()?)
     }
@@ -539,7 +540,7 @@ impl Preallocator {
         }
     }
 
-    /// Returns false if enough pages are ready.
+    /// Prepares the next step of pages after `ready_until`. Returns false if enough pages are ready.
     fn populate(&self, ahead: i64) -> Result<bool, Refusal> {
         let from = self.ready_until.load(Ordering::Acquire);
         let position = self.log.max_offset().get();

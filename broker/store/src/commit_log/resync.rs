@@ -50,6 +50,7 @@ pub fn first_intact_run(bytes: &[u8], from: i64, file_size: i64) -> Option<Range
         })
 }
 
+/// Searches log files for candidates, and follows their chains.
 pub(crate) struct RecordSearch {
     scanner: LogScanner,
     files: Arc<Vec<Arc<LogFile>>>,
@@ -97,8 +98,8 @@ impl RecordSearch {
     }
 
     /// The offset of the first real record after the damage at `damaged_at`. The log is known to reach `known_end`,
-    /// which is a record boundary. `is_real` says whether the caller has proof of a chain, such as a consume queue
-    /// that refers to one of its records.
+    /// which is a record boundary. `is_real` says whether the caller has proof that a chain is real, such as a queue
+    /// entry that refers to one of its records.
     ///
     /// A valid checksum does not prove a record real, because a producer can put a whole chain of imitations into a
     /// body. But such a chain ends within that body. So a record is accepted only with the caller's proof, or if its

@@ -149,8 +149,8 @@ impl ConsumeQueue {
     ) -> Result<bool, StoreError> {
         let first = self.stored_min();
         // The missing messages precede the first remaining message in the log. If that message is at `log_min` or
-        // below, retention has deleted them, and nothing is lost. A filler has no log offset, so with a filler the
-        // messages may still exist.
+        // below, retention has deleted them, and nothing is lost. If the first entry is a filler, it has no log offset
+        // to compare, so the missing messages may still exist.
         let may_follow_retained_message =
             |entry: QueueEntry| entry.is_filler() || entry.physical_offset > log_min;
         Ok(first > listed_first && self.entry(first)?.is_some_and(may_follow_retained_message))

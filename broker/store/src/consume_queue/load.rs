@@ -37,7 +37,7 @@ struct Scanned {
     physical_end: i64,
     sizes: RecordSizes,
     first: Option<QueueEntry>,
-    /// At most [`TAIL_ENTRIES`].
+    /// The run's last entries, encoded; at most [`TAIL_ENTRIES`].
     last_entries: Vec<u8>,
     /// Also false if it is unknown what follows.
     is_followed_by_zeros: bool,
@@ -144,9 +144,9 @@ impl ConsumeQueue {
         };
         loop {
             let address = scanned.end * ENTRY_BYTES;
-            // Reading a hole fills the page cache with zeros, so read into it only if the entries reach it. In that
-            // case one more entry may follow, because a sparse copy of a file can turn an entry's last bytes, a tags
-            // code of 0, into a hole.
+            // Reading a sparse file's hole fills the page cache with zeros, so stop at `data_end` unless the entries
+            // reach that far. If they do, one more entry may extend into the hole: a sparse copy of a file can turn an
+            // entry's last bytes, a tags code of 0, into a hole.
             let len = match data_end - address {
                 before_hole @ ENTRY_BYTES.. => before_hole.min(WALK_BATCH_ENTRIES * ENTRY_BYTES),
                 _ => SEARCH_BATCH_ENTRIES * ENTRY_BYTES,

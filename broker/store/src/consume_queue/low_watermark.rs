@@ -71,8 +71,8 @@ impl ConsumeQueue {
 
     /// Finds the first valid entry in `queue_offsets`, and returns its (queue offset, commit log offset).
     ///
-    /// Skips fillers. Also skips an entry that is out of order with its predecessor. Its log offset is damaged and too
-    /// low, so the binary search would wrongly hide the messages before it.
+    /// Skips fillers. Also skips an entry that is out of order with its predecessor. The log offset in such an entry is
+    /// damaged and too low, so the binary search would wrongly hide the messages before it.
     fn first_message_in(
         &self,
         queue_offsets: Range<i64>,

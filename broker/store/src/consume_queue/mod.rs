@@ -4,8 +4,7 @@
 //! # Terms
 //!
 //! - An *entry* maps a queue offset to a record in the log. `log_min` is the offset at which the log starts.
-//! - The *queue list* is the file `queues`, which records the existing queues and the deleted topics. A listed queue
-//!   whose files are missing or unusable is *lost*, and is rebuilt from the log.
+//! - A queue in the queue list is *lost* if its files are missing or unusable. It is then rebuilt from the log.
 //! - A topic is deleted *below* a log offset. Earlier records belong to the deleted topic, and later ones to a
 //!   *recreated* topic of the same name.
 //! - A queue's *generation* changes when it is truncated or reset, since its offsets may then be given to other

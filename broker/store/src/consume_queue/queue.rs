@@ -32,7 +32,7 @@ pub(super) const ENTRY_BYTES: i64 = ENTRY_LEN as i64;
 /// How many of the last entries are kept in memory, so that consumers without lag need no file access.
 pub(super) const TAIL_ENTRIES: usize = 64;
 
-/// When this many entries are not written, the next one causes a write.
+/// When this many entries exist only in memory, the next entry causes a write.
 const WRITE_BATCH_ENTRIES: i64 = 64;
 
 const FILLER_BATCH_ENTRIES: i64 = 4096;
@@ -79,7 +79,7 @@ pub struct ConsumeQueue {
     pub(super) min_log_offset: AtomicI64,
     /// Held while the log is searched for the records of damaged entries. Locked before `writer`.
     pub(crate) rebuilding: Mutex<()>,
-    /// The log offset below which the topic's messages are hidden. Changed with the lock `writer`.
+    /// The log offset below which the topic's messages are hidden. Changed only while `writer` is locked.
     pub(super) low_watermark: AtomicI64,
     /// The entries below this queue offset are hidden by the low watermark.
     pub(super) hidden_below: AtomicI64,
@@ -89,6 +89,7 @@ pub struct ConsumeQueue {
     tail: Mutex<Tail>,
 }
 
+/// The state that adding entries changes.
 #[derive(Debug)]
 pub(super) struct Writer {
     /// Queue offset of the next entry.
@@ -197,9 +198,9 @@ impl ConsumeQueue {
         self.writer.lock().physical_end
     }
 
-    /// Adds an entry for a record. If it already exists, nothing changes, so a record may be dispatched twice. A gap
-    /// before the entry is padded with fillers, and a damaged record gets a filler too. `bit_map` is the filter bitmap
-    /// for the extension unit; it is empty if it was not computed.
+    /// Adds an entry for a record. If the entry already exists, nothing changes, so a record may be dispatched twice. A
+    /// gap before the entry is padded with fillers, and a damaged record gets a filler too. `bit_map` is the filter
+    /// bitmap for the extension unit; it is empty if it was not computed.
     ///
     /// # Errors
     /// When entries that were pushed before cannot be written. This one is not added then.
@@ -432,8 +433,8 @@ impl ConsumeQueue {
         }
     }
 
-    /// As `write_pending`, but on a full disk the entries just stay in memory. For a queue with extension units it
-    /// still fails, because recovery reads their files to find where the units end.
+    /// As `write_pending`, but on a full disk the entries just stay in memory. For a queue with extension files a full
+    /// disk is still an error, because recovery reads those files to find where the units end.
     pub(super) fn write_if_room(&self, writer: &mut Writer) -> Result<(), StoreError> {
         match self.write_pending(writer) {
             Err(error) if error.lacks_space() && self.ext_files.is_none() => Ok(()),
@@ -605,8 +606,8 @@ impl ConsumeQueue {
         Ok(writer.flush_point())
     }
 
-    /// Called in recovery, when the files are known to be synced. If no record was dispatched again, all entries are
-    /// on disk, and the next flush can skip the queue.
+    /// Called in recovery, when the files are known to be synced. Marks the queue as flushed, so that the next flush
+    /// skips it, unless records were dispatched to it again.
     pub(super) fn set_flushed_if_unchanged(&self) {
         let writer = self.writer.lock();
         if !writer.recently_used && writer.written == writer.next {

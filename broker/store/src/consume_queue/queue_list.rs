@@ -80,8 +80,8 @@ pub(super) struct QueueList {
     pub(super) damaged_count: u64,
     /// Shared with the table, which reads it without waiting for a write of the file.
     pub(super) deleted: Arc<RwLock<DeletedTopics>>,
-    /// For each topic that a journal record deleted: the offset of its previous deletion, which applies again if the
-    /// record is truncated.
+    /// For each topic that a journal record deleted: the offset of the topic's previous deletion. That deletion applies
+    /// again if the record is truncated.
     previous_deletions: DeletedTopics,
     /// Topics whose deletion has started, with the end of the log at that time.
     deleting: DeletedTopics,

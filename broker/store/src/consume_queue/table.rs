@@ -42,12 +42,13 @@ use crate::record_location::RecordPlace;
 /// file system one commit instead of one for each file.
 const MAX_INDIVIDUAL_SYNCS: usize = 16;
 
-/// A flush of many queues waits for the disk after this many. Each queue costs a random write. Sends wait for syncs of
-/// the commit log, and the disk performs such a sync only after all earlier writes.
+/// A flush of many queues waits for the disk after each batch of this many. Each queue costs a random write, and the
+/// disk performs a sync of the commit log only after all earlier writes. A long backlog of writes would therefore delay
+/// sends.
 pub(super) const WRITEBACK_BATCH_QUEUES: usize = 128;
 
-/// The file system is synced after this many queues. Only that sync writes their inodes, all at once, and a sync of the
-/// commit log waits behind those writes too. A smaller batch would wait more often for other programs' dirty pages.
+/// The file system is synced after this many queues. That sync writes all their inodes at once, which also delays a
+/// sync of the commit log. A smaller batch would wait more often for other programs' dirty pages.
 pub(super) const SYNC_BATCH_QUEUES: usize = 32 * WRITEBACK_BATCH_QUEUES;
 
 type Queues = BTreeMap<i32, Arc<ConsumeQueue>>;
@@ -520,9 +521,9 @@ impl ConsumeQueues {
         }
     }
 
-    /// Records that these topics will be deleted and the offsets of their queues will start at 0. The log below
-    /// `from` must be on disk. Once the queue list is on disk, no power cut can mix old and new messages. Returns
-    /// whether any of the topics has a queue.
+    /// Records that these topics will be deleted and the offsets of their queues will start at 0. The log below `from`
+    /// must be on disk. Once the queue list is on disk, recovery cannot confuse old and new messages, even after a
+    /// power cut. Returns whether any of the topics has a queue.
     pub(crate) fn begin_deletion(&self, topics: &[&str], from: i64) -> bool {
         let mut queue_list = self.queue_list.lock();
         let existing = topics.iter().filter(|t| self.topics.contains_key(**t));

@@ -27,8 +27,10 @@ use crate::error::StoreError;
 use crate::offset::PhysicalOffset;
 use crate::record_location::RecordPlace;
 
+/// Entries for one read when a whole range is visited.
 pub(super) const WALK_BATCH_ENTRIES: i64 = 3200;
 
+/// Entries for one read when the wanted entry is probably near.
 pub(super) const SEARCH_BATCH_ENTRIES: i64 = 32;
 
 /// When a binary search has at most this many entries left, it reads them all at once. They fill about one page.
@@ -71,6 +73,8 @@ impl ConsumeQueue {
         Ok(())
     }
 
+    /// Makes the queue continue at the queue offset `next`. The entries before it give the end of the last record and
+    /// of the extension units.
     pub(super) fn resume_at(&self, writer: &mut Writer, next: i64) -> Result<(), StoreError> {
         let physical_end = self
             .last_message(next)?

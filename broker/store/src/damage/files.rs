@@ -21,8 +21,8 @@ use crate::small_file::{ChecksumStatus, read_text, replace_file, split_checksum,
 pub(crate) const DAMAGED: &str = "damaged";
 const UNREPAIRED: &str = "unrepaired";
 
-/// The first line of `damaged` while some of its ranges are also in `unrepaired`. With it, the loss of the file
-/// `unrepaired` is noticed.
+/// The first line of `damaged` while some of its ranges are also in `unrepaired`. It lets `read` notice the loss of the
+/// file `unrepaired`.
 const WAITING_MARKER: &str = "waiting\n";
 
 const WRONG_CHECKSUM: &str = "its checksum is wrong. Remove both `damaged` and `unrepaired`, and the broker finds the \

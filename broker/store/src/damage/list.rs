@@ -19,7 +19,7 @@ use crate::error::StoreError;
 use crate::io::Disk;
 use crate::offset::PhysicalOffset;
 
-/// Further reports are dropped; blocked readers report their offsets again when they retry.
+/// Reports beyond this number are dropped. Blocked readers report their offsets again when they retry.
 const MAX_REPORTS: usize = 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

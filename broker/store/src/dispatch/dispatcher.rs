@@ -32,7 +32,7 @@ const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 /// The timeout of waits that a notification normally ends. It matters only if a notification is lost.
 const MAX_WAIT: Duration = Duration::from_secs(3600);
 
-/// If more bytes of the log than this are new, the dispatch thread handles them.
+/// A sender's thread dispatches at most this many new bytes of the log. It leaves more to the dispatch thread.
 const MAX_INLINE_BYTES: i64 = 128 * 1024;
 const MAX_INLINE_BATCHES: usize = 4;
 
@@ -453,6 +453,7 @@ impl Dispatcher {
 struct DispatchState {
     tailer: LogTailer,
     recent: RecentQueues,
+    /// A reusable buffer for the `FilterBits` of one record.
     bits: Vec<u8>,
     /// Deleted topics whose last messages are not dispatched yet, with the offset of the deletion.
     deleted: Vec<(Box<str>, PhysicalOffset)>,

@@ -96,8 +96,8 @@ impl LogTailer {
                 Step::CaughtUp if at < self.log.min_offset().get() => self.log.min_offset().get(),
                 Step::CaughtUp => return Ok(BatchEnd::Until(at)),
                 Step::EndOfFile => {
-                    // The scanner has skipped the end mark. If that extends beyond `limit`, as on a slave that has
-                    // received only a part of it, stop before it.
+                    // The scanner has skipped the end mark. The mark may extend beyond `limit`, if a slave has received
+                    // only a part of it. In that case stop before the mark.
                     if self.scanner.position() > limit {
                         return Ok(BatchEnd::Until(at));
                     }

@@ -9,8 +9,8 @@ use super::layout::{Geometry, SLOT_LEN};
 use crate::io::DiskFile;
 
 pub(super) const SLOTS_PER_PAGE: usize = 1024;
-/// Most pages of a small store are empty. Such a page is not converted slot by slot, which would take a second for each
-/// file in an unoptimised build.
+/// Most pages of a small store are empty. They are compared with this constant or copied from it, because converting
+/// them slot by slot would take a second for each file in an unoptimised build.
 const EMPTY_PAGE: [u8; SLOTS_PER_PAGE * SLOT_LEN as usize] = [0; _];
 
 #[derive(Debug)]

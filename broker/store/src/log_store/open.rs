@@ -394,9 +394,8 @@ fn open_checkpoint(
     // Queue entries from `dispatched_from` on were rewritten, and are not on disk before the next flush.
     checkpoint.reset_after_recovery(end, recovered.scanned.dispatched_from);
     checkpoint.raise_confirmed(recovered.confirmed.min(end));
-    // Write the file at once in two cases. First, if one of its offsets is beyond the log's end. Otherwise, after a
-    // crash, new records below that offset would wrongly count as flushed, as confirmed, or as records of a deleted
-    // queue.
+    // Write the file at once in two cases. The first is an offset beyond the log's end. If it stayed in the file, a
+    // later recovery would count new records below it as flushed, as confirmed, or as records of a deleted queue.
     let is_too_high = [
         old_checkpoint.flushed_offset,
         old_checkpoint.dispatched_offset,
@@ -405,8 +404,8 @@ fn open_checkpoint(
     ]
     .into_iter()
     .any(|offset| offset > Some(end));
-    // Second, if it has no `flushed_offset`. Otherwise the next recovery could not recognise a torn tail, and would
-    // take the store for RocketMQ's and ignore the files `damaged` and `epochs`.
+    // The second is a file without `flushed_offset`. The next recovery could then not recognise a torn tail. It would
+    // also take the store for RocketMQ's, and ignore the files `damaged` and `epochs`.
     let lacks_offset = old_checkpoint.flushed_offset.is_none();
     if is_too_high || lacks_offset {
         checkpoint.write()?;

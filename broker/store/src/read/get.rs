@@ -18,8 +18,8 @@ use crate::offset::QueueOffset;
 /// Maximum number of queue entries that one pull reads, unless it requests more messages than that.
 pub(super) const MAX_SCANNED: usize = 800;
 /// A pull that already has `TYPICAL_PULL_COUNT` messages stops once it has read from more than this many separate
-/// pieces of the log (`Span`). The queues' records are interleaved in the log. With this limit their consumers advance
-/// through it at a similar pace, so each finds in the cache the blocks that the others have read.
+/// pieces of the log (`Span`). The queues' records are interleaved in the log. This limit makes the consumers of
+/// different queues advance through the log at a similar pace, so that they can share cached blocks.
 const MAX_SPANS: usize = 16;
 /// The number of messages that RocketMQ's clients request by default.
 const TYPICAL_PULL_COUNT: usize = 32;
@@ -237,7 +237,7 @@ impl Reader {
     }
 
     /// The result if no entry was read. `next` is the corrected offset for the consumer. By default a slave leaves the
-    /// offset unchanged, because the offset may be valid on the master, which the slave lags behind.
+    /// offset unchanged, because the slave may lag behind, and the offset may be valid on the master.
     fn empty_result(
         &self,
         request: &GetRequest<'_>,
@@ -283,6 +283,7 @@ struct Scan<'a> {
     span: Span,
     /// How often `span` has moved to another part of the log.
     span_count: usize,
+    /// Whether an entry was skipped because retention has deleted its record.
     found_deleted_record: bool,
     last_entry_log_offset: Option<i64>,
     count: usize,

@@ -34,7 +34,7 @@ pub(crate) const LIGHT_QUEUE_PREFIX: &str = "%LMQ%";
 /// How long a reader waits while another one rebuilds entries of its queue.
 const REBUILD_TIMEOUT: Duration = Duration::from_millis(500);
 const ENTRIES_PER_READ: usize = 256;
-/// After each step, the scan of the log ends if it has passed the requested queue offsets.
+/// The log is scanned in steps of this many bytes, until the scan has passed the requested queue offsets.
 const SCAN_STEP_BYTES: i64 = 16 << 20;
 
 /// Whether `record` is the message at this offset of the queue. This runs for every served message, so it parses only
@@ -199,6 +199,7 @@ impl Reader {
         })
     }
 
+    /// Whether an entry rightly leads to no record: it is a filler, points into a known damaged range, or has expired.
     pub(super) fn is_known_absent(
         &self,
         queue: &ConsumeQueue,
@@ -322,6 +323,7 @@ impl Reader {
         result
     }
 
+    /// The start of the first damaged range that overlaps `log_range` and waits for a repair in place.
     fn pending_repair_in(&self, log_range: &Range<i64>) -> Option<i64> {
         let parts = self.damage.undecided().into_iter();
         let mut ranges = parts

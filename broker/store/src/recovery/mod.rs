@@ -6,17 +6,17 @@
 //!
 //! # Where the scan starts
 //!
-//! The checkpoint file states an offset up to which log and queues are on disk. The scan starts 64 MiB before that
-//! offset. It starts before the last three log files only if that offset lies before them. If mini-MQ has not written
-//! the checkpoint, or if damage is known, it reads at least those three files.
+//! The checkpoint file states an offset up to which log and queues are on disk. Normally the scan starts 64 MiB before
+//! that offset. This margin alone never takes the scan further back than the last three log files. If mini-MQ has not
+//! written the checkpoint, or if damage is known, the scan reads at least those three files.
 //!
 //! # The durable offset
 //!
 //! This is how far the log is believed to have reached the disk. It is the largest of:
 //!
 //! * The checkpoint's flushed offset, which is written after the sync.
-//! * The end of the last record with a queue entry. With `SYNC_FLUSH`, only flushed records get entries. Otherwise the
-//!   value may be too large, which only costs a futile search for records in the lost range.
+//! * The end of the last record with a queue entry. With `SYNC_FLUSH`, only flushed records get entries. With
+//!   `ASYNC_FLUSH` this end may be too large, which only costs a futile search for records in the lost range.
 //! * The start of the last file whose first record is intact, because files are filled one after the other.
 //!
 //! # What the scan finds

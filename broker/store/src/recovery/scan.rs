@@ -68,6 +68,7 @@ pub(crate) struct TrailingData {
     pub(crate) records_end: Option<i64>,
 }
 
+/// The inputs of the scan. `Pass` has the state that changes while the log is read.
 pub(crate) struct Scan<'a> {
     pub(crate) config: &'a StoreConfig,
     pub(crate) files: Arc<Vec<Arc<LogFile>>>,
@@ -133,8 +134,7 @@ impl Scan<'_> {
     }
 
     /// Whether any queue lacks entries for its last messages in the log. `seen` has the next offsets according to the
-    /// scan. Entries are lacking if an entry was dropped because it pointed beyond the log's end, although its record
-    /// existed.
+    /// scan. This happens if a wrong entry pointed beyond the log's end and was dropped, although its record exists.
     pub(crate) fn lacks_records(&self, seen: &QueueOffsets, derived: &dyn Derived) -> bool {
         let mut consume_queue_ends = QueueOffsets::default();
         derived.next_offsets(&mut |topic, queue_id, next| {
@@ -245,8 +245,8 @@ impl Scan<'_> {
         }))
     }
 
-    /// Tries to shorten the scan. Returns the offset of a record after `first_file_start`. According to the checkpoint,
-    /// log and queues are complete and on disk up to that record.
+    /// Tries to shorten the scan. Returns the offset of a record at which the scan can start instead of at
+    /// `first_file_start`. According to the checkpoint, log and queues are complete and on disk up to that record.
     fn start_near_checkpoint(
         &self,
         needed_from: i64,
@@ -432,6 +432,7 @@ enum ReadOutcome {
     Continue,
     /// A record before `dispatch_from` has no queue entry.
     MissingInQueues,
+    /// No usable record starts here, for this reason, and no length is known to skip it.
     NoRecord(String),
     /// A damaged record whose length is known.
     Suspect(Suspect),

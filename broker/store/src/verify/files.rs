@@ -30,6 +30,7 @@ pub struct StoreSizes {
 /// The `(start offset, length, path)` of each file of the log, of one queue or of its extension, sorted by offset.
 pub(super) type Files = Vec<(i64, u64, PathBuf)>;
 
+/// The files of a store, and their sizes.
 #[derive(Debug)]
 pub(super) struct Layout {
     pub(super) sizes: StoreSizes,

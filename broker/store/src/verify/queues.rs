@@ -46,9 +46,9 @@ struct Queue {
     next: i64,
     /// The entries that were read last, with the queue offset of the first.
     cached_block: (i64, Vec<QueueEntry>),
-    /// Entries that point further into the log than the record that the scan has found for their queue offset. Each is
-    /// (queue offset, actual entry, expected entry). They are correct if the log later shows that the topic was
-    /// recreated, and wrong otherwise. Only the first ones are kept, but all are counted.
+    /// An entry is *suspect* if the scan has found a record with its queue offset, but the entry points further into
+    /// the log. Each is listed as (queue offset, actual entry, expected entry). They are correct if the log later shows
+    /// that the topic was recreated, and wrong otherwise. Only the first ones are kept, but all are counted.
     suspect_entries: Vec<(i64, QueueEntry, QueueEntry)>,
     suspect_count: u64,
 }

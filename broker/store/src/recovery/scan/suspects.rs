@@ -1,5 +1,5 @@
-//! How the recovery scan handles damage. It cannot tell at once whether that is a hole or the end of the log, so when
-//! it fails to read a record, it takes these steps:
+//! How the recovery scan handles damage. The scan cannot tell at once whether damage is a hole or the end of the log.
+//! So when it fails to read a record, it takes these steps:
 //!
 //! 1. If the record's header is damaged, `end_despite_damaged_head` tries to find the record's end anyway.
 //! 2. `starts_torn_tail` checks for a torn tail. If there is one, the log ends.
