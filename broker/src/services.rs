@@ -144,8 +144,8 @@ pub struct Broker {
     /// Cancelled when the broker starts to stop.
     #[doc(hidden)]
     pub stopping: CancellationToken,
-    /// Cancelled when the broker must be restarted: because a slave's log has to be truncated, or because a role change
-    /// has failed.
+    /// Cancelled when the broker must be restarted, for example because a slave's log has to be truncated, or because a
+    /// role change has failed.
     #[doc(hidden)]
     pub start_again: CancellationToken,
     /// Health problems of the `minimq node` process that hosts this broker, if any.

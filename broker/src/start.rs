@@ -30,7 +30,7 @@ use crate::{archiver, ha, metrics, start_check};
 /// How long in-flight requests may take when the broker stops.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long sends may still wait for a slave during the drain. After that, a producer gets 2 s to read its last
-/// answers. So this must be more than 2 s shorter than `DRAIN_TIMEOUT`, for the connection to close normally before the
+/// answers. Both times together must stay below `DRAIN_TIMEOUT`, so that the connection closes normally before the
 /// drain ends.
 const SLAVE_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a master waits for the catalog before it first registers its topics.

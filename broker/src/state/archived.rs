@@ -24,9 +24,9 @@ use super::low_watermarks::LowWatermark;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct ArchivedTopic {
-    /// The topic's retention in the archive; 0 if it is not archived. This value stays in effect if the topic attribute
-    /// or the broker setting gets lost. That can happen while RocketMQ 4.9.8 runs the store, or on a replica with
-    /// another configuration.
+    /// The topic's recorded retention; 0 if it is not archived. This value stays in effect if the topic attribute or
+    /// the broker setting gets lost. That can happen while RocketMQ 4.9.8 runs the store, or on a replica with another
+    /// configuration.
     pub(crate) hours: i64,
     /// In log order, without overlaps; a segment's `from..to` are commit log offsets. Expired segments stay listed for
     /// `archiveGraceMillis`.
@@ -45,7 +45,8 @@ pub(crate) struct ArchivedTopic {
     /// How far purges have reached. The low watermark cannot be lowered below this. `None` if the limit is unknown,
     /// because release 0.1.3 does not distinguish purges from expiry. The watermark then cannot be lowered at all.
     pub(crate) purged: Option<LowWatermark>,
-    /// The range of the log whose messages a restore has removed from the topic's queues, because the archive has them.
+    /// The range of the log whose messages are read from the archive, because a restore has removed them from the
+    /// topic's queues.
     pub(crate) restored: Option<Range<i64>>,
 }
 

@@ -18,6 +18,7 @@ use super::mismatches::Mismatches;
 /// Maximum number of failures, and of log lines, that are kept for an attachment.
 const MAX_NOTES: usize = 20;
 
+/// An attachment with its module and its state at run time.
 #[derive(Debug)]
 pub(crate) struct ActiveAttachment {
     pub(crate) attachment: FilterAttachment,

@@ -25,8 +25,8 @@ impl EndedTransactions {
         self.0.lock().insert(range);
     }
 
-    /// Limits the memory used for transactions below `min_offset`. Their first half messages have been deleted. A later
-    /// copy of such a message may still exist and must not be committed again, so the newest `MAX_OLD_RANGES` of these
+    /// Limits the memory used for transactions below `min_offset`, whose first half messages have been deleted. A later
+    /// copy of such a message may still exist, and must not be committed again. So the newest `MAX_OLD_RANGES` of these
     /// ranges are kept.
     pub(crate) fn forget_below(&self, min_offset: i64) {
         let all = &mut *self.0.lock();

@@ -7,6 +7,7 @@ use std::ops::Range;
 
 use minimq_journal::{PendingRun, Step};
 
+/// What a consumer's receipt handle refers to by now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReceiptStatus {
     /// The handle belongs to the last delivery of a pending message.

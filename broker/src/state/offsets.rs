@@ -22,14 +22,14 @@ pub struct OffsetTable {
     content: RwLock<Content>,
     /// Rises with every change.
     change_count: AtomicI64,
-    /// When a refused offset was last logged, ms since 1970.
+    /// When the refusal of a new offset was last logged, ms since 1970.
     refusal_logged_ms: AtomicI64,
     slave_commits: Mutex<SlaveCommits>,
 }
 
 /// Commits that a slave receives while its master is unreachable. They are kept apart from the table, which mirrors the
-/// master's table. They are discarded when the slave's commit log no longer ends at `log_end`, since replication has
-/// then resumed.
+/// master's table. Once the slave's commit log no longer ends at `log_end`, replication has resumed, and they are
+/// discarded.
 #[derive(Debug, Default)]
 struct SlaveCommits {
     log_end: i64,
@@ -281,7 +281,7 @@ impl OffsetTable {
         should_log
     }
 
-    /// All queues of a topic a group has offsets for.
+    /// A group's offsets in a topic, by queue id.
     pub fn queues(&self, group: &str, topic: &str) -> BTreeMap<i32, i64> {
         self.content
             .read()

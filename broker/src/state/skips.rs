@@ -1,5 +1,5 @@
-//! The table of *skips*: messages that a group's offset has jumped over. It keeps a search from reporting them as
-//! consumed.
+//! The table of *skips*: messages that a group's offset has jumped over. It keeps a search for messages from reporting
+//! them as consumed.
 
 use std::collections::BTreeMap;
 
@@ -40,6 +40,7 @@ impl Skips {
         self.0.read(group, topic, end).flatten().unwrap_or(0)
     }
 
+    /// A forward jump adds the offsets that it passes. A backward jump forgets the skips from its target on.
     pub(super) fn apply(&self, change: Jumps) {
         self.0.update(&change.group, &change.topic, |skips| {
             skips.group.clone_from(&change.group);

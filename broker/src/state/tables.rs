@@ -52,8 +52,8 @@ pub(crate) struct Tables {
     pub(crate) deployed: Arc<DeployedFilterTable>,
     pub(crate) in_flight: InFlightTable,
     /// The consumers' SQL filters. Unlike the other tables, this one is also changed outside the journal: each broker
-    /// registers and removes filters itself, since it computes its own filter bitmaps. So loading a snapshot adds
-    /// filters, but removes none.
+    /// registers and removes filters itself, since it computes its own filter bitmaps. That is why loading a snapshot
+    /// adds filters, but removes none.
     pub(crate) filters: Arc<RegisteredFilters>,
 }
 
@@ -307,7 +307,7 @@ impl Tables {
     /// Replaces the content of these tables with that of `other`. Each table is swapped as a whole, so readers never
     /// find one half built.
     pub(crate) fn replace(&self, other: &Self) {
-        // First, so that no topic is served without its filters.
+        // Swap the filters first, so that no topic is served without them.
         self.deployed.swap(&other.deployed);
         self.low_watermarks.swap(&other.low_watermarks);
         self.expiry.swap(&other.expiry);
@@ -326,7 +326,7 @@ impl Tables {
         self.delay.replace(other.delay.to_wrapper());
         self.ended_transactions.swap(&other.ended_transactions);
         self.timers.swap(&other.timers);
-        // Last, because its version says that the other tables are current.
+        // Swap the catalog last, because its version says that the other tables are current.
         self.catalog.swap(&other.catalog);
     }
 

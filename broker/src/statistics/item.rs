@@ -81,8 +81,8 @@ impl Item {
         }
     }
 
-    /// The sum, the rate per second (`tps`) and the average per addition (`avgpt`) between the period's oldest and
-    /// newest sample.
+    /// The sum, the rate per second (`tps`) and the average per event (`avgpt`) between the period's oldest and newest
+    /// sample.
     pub fn figures(&self, period: Period) -> BrokerStatsItem {
         let samples = self.samples.lock();
         let list = &samples[period as usize];

@@ -21,7 +21,7 @@ pub struct SendStages {
 }
 
 impl SendStages {
-    /// All names with their values now.
+    /// The name and the current value of each sum.
     pub fn snapshot(&self) -> [(&'static str, u64); 6] {
         let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         [

@@ -252,7 +252,7 @@ impl StoreFigures {
         self.get_longest_ms.load(Ordering::Relaxed)
     }
 
-    /// Number of stored messages in the last full minute, by duration. `None` during the first minute.
+    /// The number of messages stored in the last full minute, for each latency bucket. `None` during the first minute.
     pub fn put_distribution(&self) -> Option<String> {
         let history = self.history.lock();
         let minute = history.last_minute.as_ref()?;
