@@ -104,7 +104,7 @@ pub const REQUIRED_RIGHTS: &[RequirementRow] = {
             requirements: &[Topic("b", Send), Topic("topic", Send)],
         },
         RequirementRow {
-            what: "send and reply with long field names; recall",
+            what: "send or reply (long field names); recall a timed message",
             codes: &[SEND_MESSAGE, SEND_REPLY_MESSAGE, RECALL_MESSAGE],
             requirements: &[Topic("topic", Send)],
         },
@@ -114,7 +114,7 @@ pub const REQUIRED_RIGHTS: &[RequirementRow] = {
             requirements: &[Message(Send)],
         },
         RequirementRow {
-            what: "pull, receive, acknowledge, put off",
+            what: "pull, receive, acknowledge, change the invisible time",
             codes: &[
                 PULL_MESSAGE,
                 LITE_PULL_MESSAGE,
@@ -145,7 +145,7 @@ pub const REQUIRED_RIGHTS: &[RequirementRow] = {
             requirements: &[Topic("topic", Commit), Group("consumerGroup", Commit)],
         },
         RequirementRow {
-            what: "send back; replay or drop dead letters",
+            what: "return a message for a retry; replay or drop dead letters",
             codes: &[CONSUMER_SEND_MSG_BACK, HANDLE_DEAD_LETTERS],
             requirements: &[Group("group", Consume), Message(Consume)],
         },
@@ -165,7 +165,7 @@ pub const REQUIRED_RIGHTS: &[RequirementRow] = {
             requirements: &[Topic("topic", Use), Group("consumerGroup", Consume)],
         },
         RequirementRow {
-            what: "messages by key, waiting timers",
+            what: "messages by key, waiting timed messages",
             codes: &[QUERY_MESSAGE, GET_WAITING_MESSAGES],
             requirements: &[Topic("topic", Read), Message(Read)],
         },
@@ -190,9 +190,8 @@ pub const REQUIRED_RIGHTS: &[RequirementRow] = {
             requirements: &[Topic("topic", Read), Group("consumerGroup", Describe)],
         },
         RequirementRow {
-            // If the request names a group and topic, the answer also has their filter's failures and log lines (its
-            // "notes"). These may quote messages, so the topic needs `Read`.
-            what: "deployed filters, with the notes of one",
+            // A filter's failures and log lines may quote messages, so the topic needs `Read`.
+            what: "deployed filters, with one filter's failures and log lines",
             codes: &[GET_DEPLOYED_FILTERS],
             requirements: &[
                 Topic("topic", Read),
@@ -229,7 +228,7 @@ pub const REQUIRED_RIGHTS: &[RequirementRow] = {
             ],
         },
         RequirementRow {
-            what: "a group's status, times, settings and open dead letters",
+            what: "a group's status, times, settings and unhandled dead letters",
             codes: &[
                 INVOKE_BROKER_TO_GET_CONSUMER_STATUS,
                 QUERY_CONSUME_TIME_SPAN,
@@ -248,8 +247,7 @@ pub const REQUIRED_RIGHTS: &[RequirementRow] = {
             ],
         },
         RequirementRow {
-            // `PREVIEW_EXPIRY` counts the messages that a shorter retention time would remove.
-            what: "the state of the archive; what a shorter time would remove",
+            what: "the state of the archive; what a shorter retention time would remove",
             codes: &[GET_ARCHIVE_STATUS, PREVIEW_EXPIRY],
             requirements: &[Topic("topic", Describe), Entries(Describe)],
         },
@@ -259,7 +257,8 @@ pub const REQUIRED_RIGHTS: &[RequirementRow] = {
             requirements: &[Entries(List)],
         },
         RequirementRow {
-            what: "all offsets, statistics, damage, mixed subscriptions, held pulls, locks, filters and their modules",
+            what: "all offsets, statistics, damaged records, mixed subscriptions, held pulls, locks, filters and \
+                their modules",
             codes: &[
                 GET_ALL_CONSUMER_OFFSET,
                 VIEW_BROKER_STATS_DATA,
@@ -290,8 +289,7 @@ pub const REQUIRED_RIGHTS: &[RequirementRow] = {
             requirements: &[OtherAccounts(Inspect)],
         },
         RequirementRow {
-            // The broker's "standing" is whether it follows the catalog, and how far it has applied it.
-            what: "the broker's settings, totals, replication and standing in the catalog; the version of the \
+            what: "the broker's settings, totals, replication and progress in the catalog; the version of the \
                    accounts; check an expression",
             codes: &[
                 GET_BROKER_CONFIG,
@@ -344,7 +342,7 @@ pub const REQUIRED_RIGHTS: &[RequirementRow] = {
             ],
         },
         RequirementRow {
-            what: "count what is left at a set",
+            what: "count what removing a broker set would lose",
             codes: &[COUNT_REMAINS],
             requirements: &[Cluster(Inspect)],
         },
@@ -402,8 +400,8 @@ pub const REQUIRED_RIGHTS: &[RequirementRow] = {
             requirements: &[Cluster(Admin)],
         },
         RequirementRow {
-            // To "adopt" the archive is to become the one broker that writes to it. "Orphans" are its unused objects.
-            what: "verify or adopt the archive; list or remove its orphans",
+            // To "adopt" the archive is to become the one broker that writes to it.
+            what: "verify or adopt the archive; list or remove its unused objects",
             codes: &[VERIFY_ARCHIVE, ADOPT_ARCHIVE, FIND_ARCHIVE_ORPHANS],
             requirements: &[Cluster(Admin)],
         },
@@ -418,8 +416,7 @@ pub const REQUIRED_RIGHTS: &[RequirementRow] = {
             requirements: &[Cluster(Admin)],
         },
         RequirementRow {
-            // The account named in the key `filterServerAccessKey` may register a filter server without being an admin.
-            what: "read the log; register a filter server, which `filterServerAccessKey` may too",
+            what: "read the log; register a filter server (also allowed for the account in `filterServerAccessKey`)",
             codes: &[REGISTER_FILTER_SERVER, READ_LOG],
             requirements: &[Cluster(Admin)],
         },
