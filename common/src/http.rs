@@ -16,7 +16,8 @@ use crate::unidentified::{EvictionToken, UnidentifiedConnections};
 /// The maximum size of a request's head in bytes, and the maximum number of its headers.
 const MAX_HEAD: usize = 64 * 1024;
 const MAX_HEADERS: usize = 100;
-/// How much of a refused request is still read. Browsers show the answer only after they have sent everything.
+/// How many bytes of a refused request are still read and discarded. Browsers show the answer only after they have sent
+/// everything.
 const MAX_DRAINED_BYTES: u64 = 64 << 20;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -209,7 +210,8 @@ impl HttpAcceptor {
         A: FnOnce(Request) -> F,
     {
         let (tls, eviction) = (self.tls.clone(), self.awaiting_request.add());
-        // The connection can be evicted while `eviction` is alive. Evicting it cancels the `CancellationToken` inside.
+        // While `eviction` is alive, the connection can be evicted: closed to make room for a newer one. That cancels
+        // the `CancellationToken` inside.
         let cancellation = (*eviction).clone();
         let exchange = async move {
             let stream = match tls {

@@ -256,8 +256,8 @@ pub fn block_on(
     result
 }
 
-/// Awaits `stop`, a server's shutdown, for at most `drain` plus a grace period. `stop` must allow in-flight requests
-/// the time `drain` to finish, and return the number of connections that it then closed by force.
+/// Awaits `stop`, a server's shutdown, for at most `drain` plus a grace period. `stop` must give in-flight requests
+/// `drain` to finish, and then close their connections by force. It returns the number of those connections.
 pub async fn close_connections(drain: Duration, stop: impl Future<Output = usize> + Send) {
     let stop = async {
         let cut_off = stop.await;

@@ -162,8 +162,8 @@ impl PropertiesFile {
         let newline = self.newline();
         if let Some(Line::Other(raw) | Line::Entry { raw, .. }) = self.lines.last_mut() {
             // Make sure that the new entry starts on a line of its own. If the last line ends in a continuation
-            // backslash, the entry would be joined to it. To prevent that, add an empty line if the backslash is
-            // followed by a line end, and otherwise remove the backslash.
+            // backslash, the entry would be joined to it. So if a line end follows the backslash, add an empty line. If
+            // none follows, remove the backslash.
             let has_continuation = ends_with_continuation(raw);
             if raw.ends_with(['\n', '\r']) {
                 if has_continuation {

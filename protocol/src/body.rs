@@ -5,8 +5,9 @@
 //! instead.
 //!
 //! A *flavour* is either standard JSON or the dialect of Java's fastjson, in which numbers and objects can be keys. A
-//! body has the methods `from_json`, `to_json`, `to_json_pretty` (for configuration files) and `to_wire`. Each body
-//! declares the flavour for `to_wire`: one in which all of RocketMQ's clients can read it.
+//! body has the methods `from_json`, `to_json`, `to_json_pretty` (for configuration files) and `to_wire`. In a
+//! declaration, `Standard` or `Fastjson` after the body's name is the flavour that `to_wire` writes. It is chosen so
+//! that all of RocketMQ's clients can read the body.
 
 mod acl;
 mod archive;
@@ -70,8 +71,8 @@ pub use users::*;
 /// Declares a body: a struct with public fields, `Default`, reading and writing.
 ///
 /// `struct Name: FLAVOUR, large { field: Type = "jsonName" | "otherName", default expression; … }`. Fields must be
-/// sorted by their JSON names, because Java writes them in that order. The compiler checks this. `to_wire` writes in
-/// `FLAVOUR`. `large` raises the size limit, for bodies that hold the tables of a whole broker.
+/// sorted by their JSON names, because Java writes them in that order. The compiler checks this. `FLAVOUR` is
+/// `Standard` or `Fastjson`. `large` raises the size limit, for bodies that hold the tables of a whole broker.
 macro_rules! body {
     (
         $(#[$attribute:meta])*

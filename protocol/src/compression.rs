@@ -118,7 +118,7 @@ impl CompressionType {
         self.value() << 8
     }
 
-    /// Name in settings.
+    /// The algorithm's name, as written in settings.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {

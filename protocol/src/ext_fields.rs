@@ -65,6 +65,7 @@ impl<'a> SpanBuffers<'a> {
     }
 }
 
+/// The text that a `Span` refers to.
 #[derive(Clone, Copy)]
 pub(crate) enum Text<'a> {
     /// UTF-8, checked when the header was read.
@@ -144,7 +145,7 @@ impl ExtFields {
         self.present = present;
     }
 
-    /// Returns false if there are too many fields.
+    /// Adds a field. Returns false if there are too many fields.
     #[must_use]
     #[inline]
     pub(crate) fn push_spans(&mut self, key: Span, value: Span) -> bool {
@@ -285,7 +286,7 @@ impl<K: AsRef<str>, V: AsRef<str>> FromIterator<(K, V)> for ExtFields {
     }
 }
 
-/// The same fields in the same order.
+/// Equal if both have the same fields in the same order.
 impl PartialEq for ExtFields {
     fn eq(&self, other: &Self) -> bool {
         self.len() == other.len()

@@ -4,6 +4,10 @@
 //! To read the code, begin with `frame`, which finds frames in bytes. Continue with `command` (the two encodings of
 //! headers), `ext_fields` (how header fields are stored) and `header` (typed headers).
 //!
+//! JSON bodies are declared with the macro `body!`, as in `pub struct TopicList: Fastjson, large { .. }`. The word
+//! after the colon says how the body is sent: as `Standard` JSON, or in the dialect of `Fastjson`, RocketMQ's JSON
+//! library. `large` raises the size limit for reading the body.
+//!
 //! A number in parentheses after a request's name is its code. "4.x" and "5.x" are releases of Apache RocketMQ. Several
 //! modules use these terms:
 //! - The *ext fields* are the key-value pairs in the header of a request or an answer. The *remark* is the header's

@@ -266,7 +266,8 @@ impl<B: AsRef<[u8]>> MessageView<B> {
         }
     }
 
-    /// `v6_flag` is the bit of `sys_flag` that marks this address as IPv6. The port takes 4 bytes.
+    /// Reads the IP address and port at `at`. `v6_flag` is the bit of `sys_flag` that marks this address as IPv6. The
+    /// port takes 4 bytes.
     fn read_address(&self, at: usize, v6_flag: i32) -> SocketAddr {
         let (bytes, is_v6) = (self.bytes(), self.sys_flag() & v6_flag != 0);
         let ip = if is_v6 {

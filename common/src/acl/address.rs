@@ -95,7 +95,7 @@ impl AddressList {
         }
     }
 
-    /// Returns `None` if the entry is invalid.
+    /// Adds the addresses of one entry, after expanding its braces or commas. Returns `None` if the entry is invalid.
     fn expand_and_add(&mut self, entry: &str) -> Option<()> {
         if let Some(inside) = entry.strip_suffix('}') {
             let (head, parts) = inside.split_once('{')?;

@@ -70,6 +70,7 @@ impl Drop for RefusalWindow {
     }
 }
 
+/// Writes the audit lines about refusals, within the rate limits.
 #[derive(Default)]
 pub(super) struct RefusalLog(Mutex<Option<RefusalWindow>>);
 

@@ -61,8 +61,8 @@ impl CatalogUsers {
     }
 
     /// The Super users that a name server accepts, merged from the catalogs of all clusters. A user whose password
-    /// differs between catalogs is left out. The user named `except` is left out too: the name servers sign their
-    /// requests to each other with that account, so a catalog must not override it.
+    /// differs between catalogs is left out. So is the user named `except`. The name servers sign their requests to
+    /// each other with that account, so a catalog must not override it.
     pub fn administrators(catalogs: &[Content], except: Option<&str>) -> Users {
         let mut all = Users::default();
         let mut ambiguous = Vec::new();

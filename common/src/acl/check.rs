@@ -105,6 +105,7 @@ impl fmt::Debug for Caller {
     }
 }
 
+/// The refusal of a request, with the result code and reason for its answer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{reason}")]
 pub struct Denied {
@@ -550,8 +551,8 @@ impl AccessControl {
         };
         let rule = rule_for(actions);
         // A right may list several actions, of which any one suffices. But the lookup above refuses if it meets a Deny
-        // for any of them. A consumer who is denied only Pub could then not query the topic's route. So for a user's
-        // route query or offset commit, try Pub and Sub separately.
+        // for any of them. A consumer who is denied only Pub would then be unable to query the topic's route. So for a
+        // user's route query or offset commit, try Pub and Sub separately.
         let is_route_or_commit =
             actions == AccessLevel::Use.actions() || actions == AccessLevel::Commit.actions();
         if rule.allows() || account.plain.is_some() || !is_route_or_commit {

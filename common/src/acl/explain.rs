@@ -55,7 +55,7 @@ impl AccessControl {
         let deciding_rule = self.deciding_rule(account, right, address.as_slice());
         let mut rule = describe(account, &deciding_rule);
         // The request names no source address, so policy entries that are limited to certain networks could not match.
-        // If such an entry covers the resource, mention that.
+        // If such an entry covers the resource, tell the operator that it was skipped.
         if let DecidingRule::Policies(query, _) = deciding_rule
             && address.is_none()
             && account.policies.entries().any(|entry| {

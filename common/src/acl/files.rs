@@ -199,7 +199,7 @@ impl AccountFiles {
             .iter()
             .map(path_and_content)
             .ne(self.loaded.iter().map(path_and_content));
-        // Keep `updated_files` even if no content has changed, because they have the current stamps.
+        // Keep `updated_files` even if no content has changed, because their stamps are current.
         self.loaded = updated_files;
         if !changed {
             return (

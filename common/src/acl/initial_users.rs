@@ -37,8 +37,8 @@ impl ConfiguredUsers {
     }
 }
 
-/// Adds the `configured` users to the users file at `path`. With `migrate`, also adds the plain accounts from the ACL
-/// files that it names. If `persist` is false, only validates, and writes nothing.
+/// Adds the `configured` users to the users file at `path`. If `migrate` is given, also adds the plain accounts from
+/// the ACL files of those settings. If `persist` is false, only validates, and writes nothing.
 ///
 /// # Errors
 /// A file cannot be read or written, or an account cannot be a user.

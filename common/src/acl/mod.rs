@@ -1,8 +1,9 @@
 //! Access control for the broker, the name server and the filter server. Each server passes in the rights that a
 //! request needs, and [`AccessControl`] checks them. There are two kinds of accounts:
 //!
-//! - A *plain* account is one of `plain_acl.yml` (`PlainPermissionManager` of RocketMQ 4.9.8). It has the *permissions*
-//!   PUB and SUB on topics and groups, or is an admin. A client whose address is in a *white list* needs no signature.
+//! - A *plain* account is listed in `plain_acl.yml` (`PlainPermissionManager` of RocketMQ 4.9.8). It has the
+//!   *permissions* PUB and SUB on topics and groups, or is an admin. A client whose address is in a *white list* needs
+//!   no signature.
 //! - A *user* of ACL 2.0 (RocketMQ 5.x) is kept in `users.json`, and is an administrator if it is a *Super* user. It
 //!   has two *policies*, Custom and Default. A policy is a list of *entries*, each of which allows or denies *actions*
 //!   on a resource. A *subject* names a user as `User:NAME`.
@@ -154,7 +155,7 @@ impl AclError {
 /// The secrets in `conf/plain_acl.yml`.
 const EXAMPLE_SECRETS: [&str; 2] = ["change-me-admin", "change-me-orders"];
 
-/// The rules in force. Checks take no lock.
+/// A server's access control: holds the rules in force, and checks requests against them. Checks take no lock.
 pub struct AccessControl {
     rules: ArcSwap<Rules>,
     sources: Mutex<RuleSources>,

@@ -96,10 +96,12 @@ impl Rights {
         self.may_list(AccessLevel::Describe.on_both(group, topic))
     }
 
-    /// The rights needed to access a stored message. The caller needs a right on the message's topic, or on its
-    /// destination topic if it waits in an internal one. A retry or dead letter also needs a right on its original
-    /// topic. A sender can set any property, so a property is trusted only in the topics where brokers and consumers
-    /// set it.
+    /// The rights needed to access a stored message. The caller needs a right on the message's topic. If the message
+    /// waits in an internal topic, its destination topic counts instead. A retry or dead letter also needs a right on
+    /// its original topic.
+    ///
+    /// Properties name these topics. A sender can set any property, so they are read only from messages in internal,
+    /// retry and dead-letter topics, where brokers and consumers set them.
     pub fn on_message<'m>(
         &self,
         level: AccessLevel,

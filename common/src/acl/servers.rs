@@ -1,6 +1,7 @@
 //! Reads the service accounts with which servers sign their requests to each other, in a cluster of nodes. The accounts
-//! are derived from the cluster's secret key. They are kept in a file of their own, not in `users.json`. Changing users
-//! needs a working account, and after a change of the key there might be none.
+//! are derived from the cluster's secret key. They are kept in a file of their own, not in `users.json`. Otherwise a
+//! change of the key could lock the servers out: updating their accounts in `users.json` would itself need a working
+//! account.
 
 use std::path::Path;
 

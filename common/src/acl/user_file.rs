@@ -154,9 +154,9 @@ impl UserFile {
         let Some(active_version) = self.users.catalog_version() else {
             return false;
         };
-        // Another broker that shares this file may make two changes that must not count as a rollback. It may overwrite
-        // an edit by hand with the catalog's users (first arm), or switch to a rebuilt catalog, which has a new id
-        // (third arm).
+        // Another broker that shares this file may make two changes that must not count as a rollback. It may replace
+        // hand-edited users with the catalog's users (first arm). It may also switch to a rebuilt catalog, which has a
+        // new id (third arm).
         let is_older = match from_file.catalog_version() {
             _ if !self.is_only_writer && self.users.are_edited() => false,
             Some(version) if version.id == active_version.id => {
@@ -186,8 +186,8 @@ impl UserFile {
         }
         tracing::warn!("access control: {load_error}");
         self.load_error = Some(load_error);
-        // Make the broker rewrite the file. It does so whenever this `Arc` is not the same pointer as the one that it
-        // last stored.
+        // Make the broker rewrite the file, by putting the same users into a new `Arc`. The broker writes the file
+        // whenever this pointer differs from the one that it last stored.
         self.users = Arc::new(Users::clone(&self.users));
         Poll::Reloaded
     }
@@ -420,8 +420,8 @@ impl ToJson for UsersJson<'_> {
 }
 
 impl CatalogOrigin {
-    /// The origin for a handwritten file that names no catalog version. With revision 0, the file counts as edited, but
-    /// as older than every user in the catalog, so its passwords are not copied there.
+    /// The origin for a handwritten file that names no catalog version. The file counts as edited. But revision 0 makes
+    /// it older than every user in the catalog, so its passwords are not copied to the catalog.
     fn with_unknown_revision(mut self) -> Self {
         self.version.revision = 0;
         self

@@ -84,9 +84,9 @@ pub(super) fn exists_as_written(list: &str) -> bool {
         .any(|path| Path::new(path).exists())
 }
 
-/// Looks for the ACL file under RocketMQ's home folder, then beside the configuration file. Returns `None` if
-/// `DEFAULT_ACL_FILE` in the working directory should be used. That file takes precedence if it has entries, and is
-/// also the fallback if no other file exists.
+/// Looks for the ACL file under RocketMQ's home folder, then beside the configuration file. Returns `None` if the
+/// server should use `DEFAULT_ACL_FILE` in the working directory. That is so if that file has entries, or if neither of
+/// the other two exists.
 pub(super) fn find_acl_file(
     rocketmq_home: Option<String>,
     config_file: Option<&Path>,

@@ -82,7 +82,7 @@ pub(super) fn rejection_reason(key: &str, value: &str) -> Option<String> {
             "{embedded_key} at the beginning of a line of its own"
         ));
     }
-    // The fallback: a key whose name suggests access control or TLS is rejected if no more specific rule below applies.
+    // A key whose name suggests access control or TLS is rejected, unless a more specific rule below decides first.
     let security_reason = security::rejection_reason(key, value).map(str::to_owned);
     let value = value.replace(' ', "");
     if value.is_empty() {

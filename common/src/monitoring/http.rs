@@ -1,4 +1,4 @@
-//! The HTTP server for monitoring.
+//! The HTTP server for monitoring: accepts connections, and answers `/metrics` and the health probes.
 
 use std::future::poll_fn;
 use std::sync::{Arc, LazyLock, OnceLock};

@@ -93,9 +93,9 @@ pub fn security_warnings(access: Option<&AccessControl>, tls: &ClientTls) -> Vec
 /// A role whose health and metrics are served. During startup, the implementor may be just the part of the role that
 /// already runs.
 ///
-/// `ready`, `trouble` and `problems` describe the same health in rising detail, and by default `trouble` is derived
-/// from `ready`, and `problems` from `trouble`. A role with only one reason not to be ready implements just `ready`. A
-/// role with several implements `problems`, and derives the simpler results from it with `Trouble::worst_of` and
+/// `ready`, `trouble` and `problems` describe the same health in rising detail. By default, `trouble` is derived from
+/// `ready`, and `problems` from `trouble`. So a role that can fail in only one way implements just `ready`. Any other
+/// role implements `problems`, and derives `trouble` and `ready` from it with `Trouble::worst_of` and
 /// `Trouble::readiness`.
 pub trait Monitored: Send + Sync + 'static {
     /// Whether the role is ready for requests.

@@ -115,7 +115,7 @@ pub struct Family<'s, F> {
 }
 
 impl Series<'_> {
-    /// Starts a family. `_total` is appended to the names of counters.
+    /// Starts a metric, to which the caller then adds series. `_total` is appended to the names of counters.
     ///
     /// # Errors
     /// Writing failed.

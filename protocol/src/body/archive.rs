@@ -96,7 +96,8 @@ body! {
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct ArchiveAdoption: Standard, large {
-        /// The number of segments that the former owner wrote later, and that the new owner does not serve.
+        /// The number of segments that the former owner wrote beyond the end of the new owner's list. They are not
+        /// served.
         abandoned: i64 = "abandoned";
         /// The number of segments that the broker found in the archive, and now serves.
         added: i64 = "added";

@@ -202,7 +202,7 @@ body! {
     pub struct FullTopicTable: Fastjson, large {
         /// Version of the table.
         data_version: DataVersion = "dataVersion";
-        /// By name.
+        /// Topic → its settings.
         topic_config_table: BTreeMap<String, FullTopic> = "topicConfigTable";
     }
 }
@@ -214,7 +214,7 @@ body! {
     pub struct FullGroupTable: Fastjson, large {
         /// Version of the table.
         data_version: DataVersion = "dataVersion";
-        /// By name.
+        /// Group → its settings.
         subscription_group_table: BTreeMap<String, FullGroup> = "subscriptionGroupTable";
     }
 }
@@ -230,7 +230,8 @@ body! {
 }
 
 impl FullRegistration {
-    /// The compressed form. It has no attributes, because name servers of 4.x cannot read a topic with them.
+    /// The registration in its compressed form. This form omits the topics' attributes, because name servers of 4.x
+    /// cannot read them.
     #[cfg(feature = "zlib")]
     pub fn to_compressed(&self) -> Vec<u8> {
         let topics = self.topics.topic_config_table.iter();

@@ -30,11 +30,11 @@ wire_enum! {
     pub enum ConsumeFromWhere {
         /// At the end.
         ConsumeFromLastOffset = "CONSUME_FROM_LAST_OFFSET",
-        /// Read as [`ConsumeFromWhere::ConsumeFromLastOffset`].
+        /// Treated like [`ConsumeFromWhere::ConsumeFromLastOffset`].
         ConsumeFromLastOffsetAndFromMinWhenBootFirst = "CONSUME_FROM_LAST_OFFSET_AND_FROM_MIN_WHEN_BOOT_FIRST",
-        /// Read as [`ConsumeFromWhere::ConsumeFromLastOffset`].
+        /// Treated like [`ConsumeFromWhere::ConsumeFromLastOffset`].
         ConsumeFromMinOffset = "CONSUME_FROM_MIN_OFFSET",
-        /// Read as [`ConsumeFromWhere::ConsumeFromLastOffset`].
+        /// Treated like [`ConsumeFromWhere::ConsumeFromLastOffset`].
         ConsumeFromMaxOffset = "CONSUME_FROM_MAX_OFFSET",
         /// At the beginning.
         ConsumeFromFirstOffset = "CONSUME_FROM_FIRST_OFFSET",

@@ -1,4 +1,5 @@
-//! The status reports that gRPC proxies send to name servers, and the list of proxies that admin tools read from there.
+//! The status reports that gRPC proxies send to name servers, and the list of proxies that admin tools get from a name
+//! server.
 
 use super::body;
 use crate::internal::health::Problem;

@@ -9,7 +9,8 @@ body! {
     /// Acknowledges several messages of one queue that were delivered in the same POP response.
     #[doc(hidden)]
     pub struct BatchAck: Fastjson {
-        /// A bitmap in Base64, lowest bit first. Bit `i` stands for the offset `start_offset + i`.
+        /// A bitmap of the acknowledged offsets in Base64, lowest bit first. Bit `i` stands for the offset
+        /// `start_offset + i`.
         bits: String = "b";
         /// Consumer group.
         group: String = "c";

@@ -100,7 +100,7 @@ body! {
     /// Answer to CONTROLLER_GET_SYNC_STATE_DATA (1006).
     #[derive(Eq)]
     pub struct BrokerReplicasInfo: Standard, large {
-        /// By name of the broker set.
+        /// Name of a broker set → its master and members.
         replicas_info_table: BTreeMap<String, ReplicasInfo> = "replicasInfoTable";
     }
 }

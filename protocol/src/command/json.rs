@@ -35,7 +35,7 @@ pub(crate) fn read(head: Bytes, command: &mut Command) -> std::result::Result<()
     read_header(head, command, true)
 }
 
-/// `use_fast_path` lets tests compare the fast paths with the general parser.
+/// Reads a header into `command`. Tests turn `use_fast_path` off, to compare the fast paths with the general parser.
 fn read_header(
     head: Bytes,
     command: &mut Command,
@@ -75,6 +75,7 @@ fn read_header(
     Ok(())
 }
 
+/// The header's values other than the ext fields, collected while it is read.
 #[derive(Default)]
 struct Members {
     code: i32,
@@ -267,7 +268,8 @@ impl Reader<'_, '_> {
         }
     }
 
-    /// Returns false at the end of the object. `read` gets the member's name and reads its value.
+    /// Reads the next member of an object. `read` gets the member's name and reads its value. Returns false at the end
+    /// of the object.
     #[inline]
     fn member(&mut self, read: impl FnOnce(&mut Self, Span) -> Result<()>) -> Result<bool> {
         self.skip_whitespace_and_commas();

@@ -11,6 +11,7 @@ use crate::frame::{MAX_HEADER_LEN, PREFIX_LEN};
 use crate::header::{FieldSink, Header, NoHeader};
 use crate::language::Language;
 
+/// All that a frame's head needs besides the ext fields.
 pub(super) struct Head<'a> {
     pub(super) serialize: SerializeType,
     pub(super) code: i32,
@@ -330,7 +331,7 @@ fn first_escaped(text: &[u8]) -> Option<usize> {
 
 struct BinarySink<'o> {
     out: &'o mut BytesMut,
-    /// The position of the block's 4-byte length, which `close` fills in.
+    /// The position of the 4-byte length that precedes the ext fields. `close` fills it in.
     block_start: usize,
     /// False once a remark, key or value was too long to encode.
     fits: bool,
@@ -358,7 +359,7 @@ impl<'o> BinarySink<'o> {
         }
     }
 
-    /// Sets the length of the block. Returns false if a field was too long.
+    /// Fills in the length of the ext fields. Returns false if a field was too long.
     fn close(self) -> bool {
         let len = self.out.len() - self.block_start - 4;
         self.out[self.block_start..self.block_start + 4]

@@ -4,8 +4,8 @@
 use super::header;
 
 /// An ext field that negotiates incremental registrations (103). The broker sets it in a request. A name server repeats
-/// it in the answer if it accepts a registration with a single topic as an update of just that topic. Other name
-/// servers would take such a registration for the complete list of the broker's topics.
+/// it in the answer if it supports them: it then treats a registration with a single topic as an update of just that
+/// topic. Other name servers would take that topic for the broker's complete list.
 pub const TAKES_PARTS: &str = "takesParts";
 
 /// An ext field of mini-MQ in the registration (103) of an elected master: the epoch of its election. A name server
@@ -106,7 +106,7 @@ header! {
 
     /// Answer to `WIPE_WRITE_PERM_OF_BROKER` (205).
     pub struct WipeWritePermOfBrokerResponse {
-        /// Topics changed.
+        /// The number of topics that were changed.
         wipe_topic_count: i32 = b"wipeTopicCount",
     }
 
@@ -149,7 +149,7 @@ header! {
 
     /// Answer to `ADD_WRITE_PERM_OF_BROKER` (327).
     pub struct AddWritePermOfBrokerResponse {
-        /// Topics changed.
+        /// The number of topics that were changed.
         add_topic_count: i32 = b"addTopicCount",
     }
 }

@@ -64,7 +64,8 @@ header! {
         revive_qid: i32 = b"reviveQid",
         /// The number of messages still waiting for delivery.
         rest_num: i64 = b"restNum" or 0,
-        /// `0 queueId firstOffset` for each queue, separated by `;`.
+        /// `0 queueId firstOffset` for each queue, separated by `;`. The `0` says that the messages are not from a
+        /// retry topic.
         start_offset_info: Option<&'a str> = b"startOffsetInfo",
         /// `0 queueId offset,offset,…` for each queue, separated by `;`.
         msg_offset_info: Option<&'a str> = b"msgOffsetInfo",

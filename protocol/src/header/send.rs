@@ -49,7 +49,7 @@ header! {
         transaction_id: Option<&'a str> = b"transactionId",
         /// The broker's region, `DefaultRegion`.
         msg_region: Option<&'a str> = b"MSG_REGION",
-        /// Whether clients may trace.
+        /// Whether clients may record message traces.
         trace_on: Option<bool> = b"TRACE_ON",
     }
 
@@ -66,7 +66,7 @@ header! {
         recall_handle: Option<&'a str> = b"recallHandle",
         /// The broker's region, `DefaultRegion`.
         msg_region: Option<&'a str> = b"MSG_REGION",
-        /// Whether clients may trace.
+        /// Whether clients may record message traces.
         trace_on: Option<bool> = b"TRACE_ON",
     }
 
@@ -103,7 +103,7 @@ header! {
     pub struct SendMessageRefusal<'a> {
         /// The broker's region, `DefaultRegion`.
         msg_region: Option<&'a str> = b"MSG_REGION",
-        /// Whether clients may trace.
+        /// Whether clients may record message traces.
         trace_on: Option<bool> = b"TRACE_ON",
     }
 
@@ -131,7 +131,7 @@ header! {
 /// as the property `LAST_ERROR`.
 pub const LAST_ERROR: &str = "lastError";
 
-/// In bytes.
+/// The maximum length of a consumer's error text, in bytes.
 const MAX_ERROR_LEN: usize = 1024;
 
 /// Truncates a consumer's error text to the maximum length, and puts it on one line.

@@ -241,7 +241,7 @@ impl Owner {
 
     /// Drops from `changes` the removals of attributes that are already absent. RocketMQ's tools send the same request
     /// to every master. If the masters share their settings cluster-wide, the first request removes the attribute for
-    /// all, and the later requests must still succeed.
+    /// all of them. The later requests must still succeed.
     pub fn without_redundant_removals(
         self,
         changes: Option<&Attributes>,

@@ -6,7 +6,7 @@
 //! see from the epochs alone whether an operator has accepted a loss of messages.
 
 /// A generation begins at a multiple of this number. A replaced master that is unaware of its successor still adds 1 to
-/// its own epoch at each restart. This number is large so that those epochs stay below the successor's.
+/// its own epoch at each restart. A generation is so large that those epochs stay below the successor's.
 pub const EPOCHS_PER_GENERATION: i64 = 1 << 20;
 
 #[must_use]

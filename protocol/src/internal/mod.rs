@@ -72,9 +72,9 @@ pub const SEEK_FIELD: &str = "seek";
 /// In `UPDATE_CONSUMER_OFFSET`: the offset comes from a consumer, not from an operator, so it may be outdated.
 pub const BY_CONSUMER_FIELD: &str = "byConsumer";
 
-/// In `QUERY_CONSUMER_OFFSET` from another broker set: a new group has started at that set, with the messages stored
-/// since this many milliseconds ago. If the group is new at the receiving set too, it starts at the same time there.
-/// The value is an age, not a time, so that the two clocks need not agree.
+/// In `QUERY_CONSUMER_OFFSET` from another broker set: a new group has started at that set, and consumes the messages
+/// of the last so many milliseconds. If the group is new at the receiving set too, it starts at the same point in time
+/// there. The value is an age, not a time, so that the two clocks need not agree.
 pub const STARTED_MS_AGO_FIELD: &str = "startedMillisAgo";
 
 /// In a request for the members of a group: asks the broker to compare the members' subscriptions to this topic,

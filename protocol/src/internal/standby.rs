@@ -15,9 +15,9 @@ body! {
     /// The body of the request: the state of the standby's copy.
     #[non_exhaustive]
     pub struct StandbyReport: Standard {
-        /// The value of [`LogRange::deletions`] that came with its newest queue list.
+        /// The value of [`LogRange::deletions`] that came with the standby's newest queue list.
         deletions: i64 = "deletions";
-        /// The log offset at which its copy begins. `None` without a copy.
+        /// The log offset at which the standby's copy begins. `None` without a copy.
         first: Option<i64> = "first";
         /// The [`LogRange::time`] of the newest range that the standby has completely synced to its disk.
         time: Option<i64> = "time";

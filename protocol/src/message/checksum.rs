@@ -27,9 +27,10 @@ const FIXED_LEN: usize = SEAL_LEN - DIGITS;
 /// skip them as empty pairs.
 ///
 /// When mini-MQ up to 0.1.4 delivers or abandons such a message, it copies the properties byte for byte, so the stale
-/// seal would make the copy look damaged. The marker shows that the seal was computed for the deferred original. Two
-/// separators would not be enough: ordinary records have one, and a single flipped bit could make the byte before it a
-/// second.
+/// seal would make the copy look damaged. The marker shows that the seal was computed for the deferred original.
+///
+/// Two separators would not be enough. Ordinary records have one, and a single flipped bit could turn the byte before
+/// it into a second one.
 const DEFERRED_MARKER: [u8; 3] = [PAIR_SEPARATOR; 3];
 /// Room that a deferred message must have left after its seal. When mini-MQ 0.1.4 moves such a message to the end of
 /// the log, it appends a property. Without room for that property, the stale seal would stay last and look damaged.
@@ -48,8 +49,8 @@ pub(super) enum ChecksumStatus {
 }
 
 impl ChecksumStatus {
-    /// No flag says whether a record has a seal, and the seal itself may be damaged. So the last 20 bytes count as a
-    /// seal if they resemble one closely enough.
+    /// Checks a record's seal. No flag says whether a record has a seal, and the seal itself may be damaged. So the
+    /// last 20 bytes count as a seal if they resemble one closely enough.
     pub(super) fn of(record: &RecordRef<'_>) -> Self {
         let Some((before, found)) = record.stored_properties().split_last_chunk() else {
             return Self::Absent;
@@ -72,8 +73,8 @@ impl ChecksumStatus {
         if *found == expected {
             Self::Valid
         } else if digits(found) == digits(&expected) || fixed_bytes == FIXED_LEN && !is_stale() {
-            // A seal that does not match: either its digits are right and a constant byte is damaged, or it is
-            // well-formed and not stale, but has other digits.
+            // The seal is damaged or wrong. Either its digits are right but a constant byte is not, or it is
+            // well-formed and not stale but has wrong digits.
             Self::Mismatch
         } else {
             Self::Absent

@@ -123,7 +123,7 @@ impl RecordFields<'_> {
         self.encode_with_gap(out, 0)
     }
 
-    /// Leaves `gap` more bytes at the end of the properties for the caller to write.
+    /// Writes the record, and leaves `gap` more bytes at the end of its properties for the caller to fill.
     pub(super) fn encode_with_gap(&self, out: &mut [u8], gap: usize) -> Result<usize, EncodeError> {
         let len = self.validate()? + gap;
         let have = out.len();

@@ -188,7 +188,7 @@ setting! {
     pub struct TopicEntry: Topic {
         attributes: Attributes = "attributes";
         /// The sets that have deleted only their own copy of the topic since this entry was last changed. Unlike a
-        /// cluster-wide deletion, that leaves no tombstone.
+        /// cluster-wide deletion, such a deletion leaves no tombstone.
         deleted_at: BTreeSet<String> = "deletedAt";
         /// The sets that were removed from the topic; they keep their messages. Normally a set that has the topic
         /// locally adds itself to `sets`, but a set listed here does not.
@@ -207,7 +207,7 @@ setting! {
 }
 
 impl TopicEntry {
-    /// Whether a resize has paused its sends.
+    /// Whether a resize has paused the sends to this topic.
     pub fn is_paused(&self) -> bool {
         self.resize
             .as_ref()
@@ -236,7 +236,7 @@ impl TopicEntry {
 setting! {
     /// A tombstone: the topic was deleted at all sets. The entry's revision says when.
     pub struct Mark: Mark {
-        /// When, in ms since 1970.
+        /// When the topic was deleted, in ms since 1970.
         at_ms: i64 = "at";
     }
 }

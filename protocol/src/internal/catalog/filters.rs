@@ -30,7 +30,7 @@ impl FilterEntry {
         }
     }
 
-    /// `name` is the name under which this entry is stored. Returns `None` if it is malformed.
+    /// Converts this entry, which is stored under `name`. Returns `None` if the name is malformed.
     pub fn into_version(self, name: &str) -> Option<FilterVersion> {
         let (filter, number) = name.split_once('@')?;
         Some(FilterVersion {
@@ -73,8 +73,8 @@ impl AttachmentEntry {
         }
     }
 
-    /// `name` is the name under which this entry is stored. Returns `None` if it is malformed. The attachment's id and
-    /// timestamp are unset.
+    /// Converts this entry, which is stored under `name`. Returns `None` if the name is malformed. The attachment's id
+    /// and timestamp are unset.
     pub fn into_attachment(self, name: &str) -> Option<FilterAttachment> {
         let (topic, group) = name.split_once('@')?;
         Some(FilterAttachment {

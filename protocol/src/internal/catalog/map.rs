@@ -262,7 +262,7 @@ impl Proposal {
 }
 
 wire_enum! {
-    /// A step in which a new catalog is made.
+    /// One of the steps that create a catalog.
     pub enum Step {
         /// Starts a draft, replacing any other.
         Begin = "begin",
@@ -281,7 +281,8 @@ body! {
         /// The entries of a [`Step::Add`]. They keep their revisions, except that [`ABSENT`] is replaced by the
         /// revision of `version`.
         entries: Vec<Entry> = "entries";
-        /// A precondition: the cluster's current catalog must be this one, or with `None`, there must be none.
+        /// A precondition: the cluster's current catalog must have this version. With `None`, the cluster must have no
+        /// catalog.
         replaces: Option<Version> = "replaces";
         step: Option<Step> = "step";
         /// The id and first revision of the new catalog.

@@ -4,6 +4,8 @@
 //! An entry's key is `KIND/NAME`. The catalog's *revision* rises with each change, and each entry has the revision at
 //! which it last changed. The *leader* is the name server that currently leads the Raft group. A broker *follows* the
 //! catalog when it keeps a local copy and applies the entries.
+//!
+//! In a declaration with `setting!`, the word after the colon is the entry's `Kind`.
 
 pub mod accounts;
 pub mod broker_keys;

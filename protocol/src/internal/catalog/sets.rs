@@ -55,8 +55,8 @@ body! {
         /// The longest topic retention (`reserve.time`), in hours, that the broker can honour. `None` (no limit) if it
         /// archives old messages.
         longest_hours: Option<i64> = "longestHours";
-        /// Maps the key of each catalog entry that the broker has not fully applied to the reason. Entries that the
-        /// caller may not see are omitted. A topic whose tombstone is listed here can be neither read nor written.
+        /// The catalog entries that the broker has not fully applied: key → reason. Entries that the caller may not see
+        /// are omitted. A topic whose tombstone is listed here can be neither read nor written.
         pending: BTreeMap<String, String> = "pending";
         /// Whether it serves producers and consumers.
         serves: bool = "serves";

@@ -1,5 +1,5 @@
 //! Watches a where expression over many messages for two signs that it has a mistake. One is a type mismatch. The other
-//! is a property or body field that no message has, so that its name may be misspelt.
+//! is a property or body field that no message has: its name may be misspelt.
 //!
 //! For each message, the evaluator calls `start_message`, then `record` and `record_field` as it meets values, and then
 //! `finish_message`. `report` returns the likely mistakes so far, and `never_found` returns the missing names that may

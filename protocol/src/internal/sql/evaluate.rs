@@ -128,8 +128,8 @@ fn equal<'p>(
     )
 }
 
-/// Orders two values numerically; a text is parsed as a number. Returns `None` if either is NULL. The parser has
-/// refused booleans.
+/// Orders two values numerically; a text is parsed as a number. Returns `None` if either is NULL. Booleans cannot
+/// occur, because the parser refuses to order them.
 fn compare(left: Value<'_>, right: Value<'_>) -> EvalResult<Option<Ordering>> {
     Ok(Some(match (left, right) {
         (Value::Text(left), Value::Text(right)) => {

@@ -42,7 +42,7 @@ pub(super) struct Evaluation<'e, 'm> {
 }
 
 impl Evaluation<'_, '_> {
-    /// Whether the condition is true. Unlike in SQL, an AND stops here at an unknown operand, so that
+    /// Whether the condition is true. Unlike in SQL, an AND stops at its first unknown operand. So
     /// `TAGS = 'json' AND …` does not parse the body of a message without a tag.
     pub(super) fn is_true(&self, condition: &Expression) -> bool {
         match condition {
@@ -52,7 +52,7 @@ impl Evaluation<'_, '_> {
         }
     }
 
-    /// `chain(…, false)` is AND, and `chain(…, true)` is OR.
+    /// The three-valued result of a condition. `chain(…, false)` is AND, and `chain(…, true)` is OR.
     fn truth(&self, condition: &Expression) -> Truth {
         match condition {
             Expression::Constant(Constant::Bool(value)) => Some(*value),
@@ -299,7 +299,8 @@ impl<'m> Evaluation<'_, 'm> {
     }
 
     /// The value at `path`, which has no `[*]`. `whole_path` is the path as written in the expression, and is used only
-    /// to report mismatches. If it has a `[*]`, `path` is the part before the first one. Otherwise the two are equal.
+    /// to report mismatches. If `whole_path` has a `[*]`, `path` is the part before the first one. Otherwise the two
+    /// are equal.
     fn field(&self, path: PathId, whole_path: PathId) -> Value<'_> {
         let Some(Document { fields, .. }) = self.document() else {
             return Value::Null;

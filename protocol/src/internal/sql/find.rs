@@ -7,7 +7,7 @@ use crate::properties::{NAME_SEPARATOR, PAIR_SEPARATOR};
 use memchr::memchr;
 use memchr::memmem::Finder;
 
-/// While a message is evaluated, the values of up to this many properties are cached: the first in `PropertyNames`.
+/// While a message is evaluated, the values of the first so many properties in `PropertyNames` are cached.
 const MAX_CACHED: usize = 8;
 
 #[derive(Debug, Clone)]

@@ -76,7 +76,7 @@ pub(super) struct Mismatch {
 }
 
 impl Mismatch {
-    /// `path` is the subject as the expression writes it.
+    /// Says how to correct the expression. `path` is the subject as the expression writes it.
     pub(super) fn hint(self, path: &str, paths: &Paths) -> String {
         use Expected::{ArgumentOf, ComparableWith, ParentOf, Searchable};
         use Type::{Array, Boolean, Number, NumericText, Object, Text};

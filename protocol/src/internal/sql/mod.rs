@@ -72,7 +72,7 @@ impl Selector {
         })
     }
 
-    /// `lookup` is asked for a property each time the selector names it.
+    /// Evaluates the selector for one message. `lookup` is asked for a property each time the selector names it.
     pub fn evaluate<'p>(
         &self,
         lookup: impl Fn(&str) -> Option<&'p str>,

@@ -273,6 +273,7 @@ impl Node {
     }
 }
 
+/// A parsed expression, with the body paths that it names.
 #[derive(Debug, Clone)]
 pub(super) struct Tree {
     pub(super) root: Expression,
@@ -740,7 +741,7 @@ impl Parser<'_> {
         found.map(|(_, kind)| *kind)
     }
 
-    /// The current token is the operator.
+    /// Parses CONTAINS, STARTSWITH or ENDSWITH. The current token is the operator.
     fn search(&mut self, within: Node, kind: SearchKind, negated: bool) -> Parsed {
         self.check_searchable(&within)?;
         self.advance()?;
@@ -861,7 +862,7 @@ impl Parser<'_> {
     }
 }
 
-/// `None` if the two cannot be compared.
+/// Whether `left` is greater than `right`. `None` if the two cannot be compared.
 fn is_above(left: &Constant, right: &Constant, dialect: Dialect) -> Option<bool> {
     Some(match (left, right) {
         (Constant::Text(left), Constant::Text(right)) if dialect == Dialect::Where => left > right,

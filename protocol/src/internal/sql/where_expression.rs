@@ -69,8 +69,8 @@ impl WhereExpression {
         !self.tree.paths.nodes.is_empty()
     }
 
-    /// Warns if the expression compares with a quoted number or time by `<`, `>` or the like, because that comparison
-    /// uses text order.
+    /// Warns if the expression applies `<`, `>` or the like to a quoted number or time, because they are then compared
+    /// as texts.
     pub fn text_order_warnings(&self) -> Vec<String> {
         let mut texts = self.tree.ordered_texts();
         let numbers = Vec::from_iter(texts.extract_if(.., |text| Decimal::cast(text).is_some()));
