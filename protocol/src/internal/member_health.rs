@@ -24,8 +24,8 @@ body! {
         min_us: i64 = "minMicros";
         /// Like `wait_us`, but counting only slowness that recurs and has not ended, µs.
         recurring_wait_us: i64 = "recurringWaitMicros";
-        /// The average duration of an fsync, with each weighted by its duration, µs. A long fsync thus counts for more
-        /// than a short one, as it holds up more sends. Earlier releases send `None`.
+        /// The duration of the fsync that is running at a random moment (0 if none is), on average, µs. A long fsync
+        /// thus counts for more than a short one, as it holds up more sends. Earlier releases send `None`.
         wait_us: Option<i64> = "waitMicros";
     }
 }
