@@ -117,8 +117,8 @@ impl Master {
         is_new
     }
 
-    /// The state of replication: `Ok` if the slave is connected and its log is a prefix of the master's. `None` during
-    /// the first attempt.
+    /// Takes the master's addresses from a name server's answer. Ignores an answer that still names this broker
+    /// (`local_address`).
     pub(crate) fn update_from_registration(
         &self,
         answer: &RegistrationAnswer,

@@ -139,8 +139,8 @@ impl Replication {
     /// messages.
     pub(super) fn lower_offsets_beyond_ends(&self) {
         // The new offset depends on where the old one came from. Polled offsets may simply be ahead of the replicated
-        // log, so use the queue's end. Offsets from the journal cannot be ahead. In that case the queue must have
-        // restarted its numbering, so use its first message.
+        // log, so use the queue's end. An offset from the journal cannot be ahead of the log, so its queue must have
+        // restarted its numbering. Then use the queue's first message.
         let numbering_restarted = self.log.journal.is_source_of_tables();
         let log_store = self.store.log_store();
         let reader = self.store.reader();
