@@ -6,28 +6,15 @@
 use std::sync::atomic::Ordering;
 
 use super::entry::{ENTRY_LEN, QueueEntry, entries};
-use super::queue::{ConsumeQueue, ENTRY_BYTES, TAIL_ENTRIES};
-use super::trim::{SEARCH_BATCH_ENTRIES, WALK_BATCH_ENTRIES};
+use super::queue::{
+    ConsumeQueue, ENTRY_BYTES, OnDisk, SEARCH_BATCH_ENTRIES, TAIL_ENTRIES, WALK_BATCH_ENTRIES,
+};
 use super::usage::RecordSizes;
 use super::{Blocking, ReadError};
 use crate::error::StoreError;
 
 /// Recovery searches at least this many of the last files for the end of the queue.
 const RECOVERED_FILES: usize = 3;
-
-/// What [`ConsumeQueue::recover`] found on disk.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct OnDisk {
-    /// Queue offset just past the last entry.
-    pub(super) end: i64,
-    /// Log offset just past the last entry's record.
-    pub(super) physical_end: i64,
-    /// Whether bytes after the last entry must be erased.
-    pub(super) dirty: bool,
-    /// After a crash, even zeros after the last entry need a sync: the crashed run may have erased entries there
-    /// without syncing.
-    pub(super) follows_crash: bool,
-}
 
 /// A run of valid entries.
 #[derive(Debug, Default)]

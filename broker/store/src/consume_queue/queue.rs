@@ -20,7 +20,6 @@ use minimq_protocol::name::TIMER_TOPIC;
 use super::correct::QueueEnd;
 use super::entry::{ENTRY_LEN, QueueEntry, entries};
 use super::ext::{self, ExtUnit, ExtWriter};
-use super::load::OnDisk;
 use super::segments::{SegmentIo, Segments};
 use super::usage::RecordSizes;
 use super::{Blocking, QueueSettings, ReadError};
@@ -34,6 +33,12 @@ pub(super) const TAIL_ENTRIES: usize = 64;
 
 /// When this many entries exist only in memory, the next entry causes a write.
 const WRITE_BATCH_ENTRIES: i64 = 64;
+
+/// The entries of one read, if all entries of a range are needed.
+pub(super) const WALK_BATCH_ENTRIES: i64 = 3200;
+
+/// The entries of one read in a search, which usually ends at one of the first entries.
+pub(super) const SEARCH_BATCH_ENTRIES: i64 = 32;
 
 const FILLER_BATCH_ENTRIES: i64 = 4096;
 
@@ -119,6 +124,20 @@ pub(super) struct Writer {
     pub(super) deleted: bool,
     /// Lets an operation that has released the lock, such as a flush, detect that its result is stale.
     pub(super) generation: u64,
+}
+
+/// What [`ConsumeQueue::recover`] found on disk.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct OnDisk {
+    /// Queue offset just past the last entry.
+    pub(super) end: i64,
+    /// Log offset just past the last entry's record.
+    pub(super) physical_end: i64,
+    /// Whether bytes after the last entry must be erased.
+    pub(super) dirty: bool,
+    /// After a crash, even zeros after the last entry need a sync: the crashed run may have erased entries there
+    /// without syncing.
+    pub(super) follows_crash: bool,
 }
 
 /// The last entries, including all that are not written yet.

@@ -21,17 +21,12 @@ use super::Blocking;
 use super::ReadError;
 use super::entry::{ENTRY_LEN, QueueEntry, entries};
 use super::ext::{self, ExtWriter};
-use super::load::OnDisk;
-use super::queue::{ConsumeQueue, ENTRY_BYTES, Writer};
+use super::queue::{
+    ConsumeQueue, ENTRY_BYTES, OnDisk, SEARCH_BATCH_ENTRIES, WALK_BATCH_ENTRIES, Writer,
+};
 use crate::error::StoreError;
 use crate::offset::PhysicalOffset;
 use crate::record_location::RecordPlace;
-
-/// Entries for one read when a whole range is visited.
-pub(super) const WALK_BATCH_ENTRIES: i64 = 3200;
-
-/// Entries for one read when the wanted entry is probably near.
-pub(super) const SEARCH_BATCH_ENTRIES: i64 = 32;
 
 /// When a binary search has at most this many entries left, it reads them all at once. They fill about one page.
 const SEARCH_PAGE_ENTRIES: i64 = 200;
