@@ -229,9 +229,7 @@ impl ConsumeQueues {
         // Recovery takes an entry as proof that the log once reached its record. So sync, to keep a power cut from
         // bringing erased entries back. Also sync if the truncation was requested: an interrupted earlier attempt may
         // have erased entries without a sync.
-        if (needs_sync.into_inner() || queue_list.is_truncating())
-            && self.segment_io.disk.exists(self.folder())
-        {
+        if needs_sync.into_inner() || queue_list.is_truncating() {
             self.sync_file_system()?;
             self.all().iter().for_each(|q| q.set_flushed_if_unchanged());
         }
@@ -457,7 +455,7 @@ impl ConsumeQueues {
             // complete flush (`min_pages == 0`), because a checkpoint relies on it.
             let has_closed_files = self.segment_io.open_files.evictions()
                 != self.synced_evictions.load(Ordering::Relaxed);
-            if min_pages == 0 && has_closed_files && self.segment_io.disk.exists(self.folder()) {
+            if min_pages == 0 && has_closed_files {
                 self.sync_file_system()?;
             }
             return Ok(());
@@ -486,12 +484,16 @@ impl ConsumeQueues {
         Ok(())
     }
 
+    /// Syncs the files of all queues and of their extensions, with one call for each of the two folders.
     fn sync_file_system(&self) -> Result<(), StoreError> {
-        let (folder, evictions) = (self.folder(), self.segment_io.open_files.evictions());
-        self.segment_io
-            .disk
-            .sync_all(folder)
-            .map_err(|e| StoreError::io(folder, "flush all files of", e))?;
+        let (disk, evictions) = (
+            &self.segment_io.disk,
+            self.segment_io.open_files.evictions(),
+        );
+        for folder in self.folders().filter(|folder| disk.exists(folder)) {
+            disk.sync_all(folder)
+                .map_err(|e| StoreError::io(folder, "flush all files of", e))?;
+        }
         self.synced_evictions.store(evictions, Ordering::Relaxed);
         Ok(())
     }

@@ -534,6 +534,30 @@ fn many_queues_are_flushed_in_batches_and_all_are_recovered() {
 }
 
 #[test]
+fn a_flush_of_many_queues_syncs_their_extensions_too() {
+    let mut config = small_config("/s".as_ref());
+    config.enable_consume_queue_ext = true;
+    config.mapped_file_size_consume_queue_ext = 1 << 16;
+    let open = |disk: &SimulatedDisk| {
+        let queues = ConsumeQueues::new(&config, Arc::new(disk.clone()));
+        queues.load(false, i64::MAX).unwrap();
+        queues
+    };
+    let disk = SimulatedDisk::new();
+    let queues = open(&disk);
+    add_topics(&queues, 100);
+    queues.flush(0).unwrap();
+
+    let recovered = open(&disk.cut(|| false)).all();
+    assert_eq!(recovered.len(), 100);
+    for queue in recovered {
+        let address = all_entries(&queue)[0].tags_code;
+        let unit = queue.ext_unit(address, Blocking::Allowed).unwrap();
+        assert!(unit.is_some(), "{} has lost its extension", queue.topic());
+    }
+}
+
+#[test]
 #[ignore = "takes long without optimisation; .ci/run runs it"]
 fn a_batch_of_queues_is_on_disk_before_the_next_one_is_written() {
     let disk = SimulatedDisk::new();

@@ -101,7 +101,7 @@ pub trait Disk: Debug + Send + Sync {
     /// Fsyncs a folder, which makes the creation, renaming and deletion of its files durable.
     fn sync_folder(&self, folder: &Path) -> io::Result<()>;
 
-    /// Syncs everything that was written to the file system of `folder`, including names.
+    /// Syncs all files below `folder`, including their names. On Linux, one call syncs the folder's whole file system.
     fn sync_all(&self, folder: &Path) -> io::Result<()>;
 
     /// Space of the file system of `path`.

@@ -394,7 +394,7 @@ fn open_checkpoint(
     // Queue entries from `dispatched_from` on were rewritten, and are not on disk before the next flush.
     checkpoint.reset_after_recovery(end, recovered.scanned.dispatched_from);
     checkpoint.raise_confirmed(recovered.confirmed.min(end));
-    // Write the file at once in two cases. The first is an offset beyond the log's end. If it stayed in the file, a
+    // Write the file at once in three cases. The first is an offset beyond the log's end. If it stayed in the file, a
     // later recovery would count new records below it as flushed, as confirmed, or as records of a deleted queue.
     let is_too_high = [
         old_checkpoint.flushed_offset,
@@ -407,7 +407,11 @@ fn open_checkpoint(
     // The second is a file without `flushed_offset`. The next recovery could then not recognise a torn tail. It would
     // also take the store for RocketMQ's, and ignore the files `damaged` and `epochs`.
     let lacks_offset = old_checkpoint.flushed_offset.is_none();
-    if is_too_high || lacks_offset {
+    // The third is a scheduled truncation. An earlier attempt at it may have been killed after it had lowered the
+    // offsets, but before it had synced them. A power cut would then bring the old offsets back.
+    let epochs = recovered.epochs.content();
+    let is_truncating = epochs.is_some_and(|content| content.cut.is_some());
+    if is_too_high || lacks_offset || is_truncating {
         checkpoint.write()?;
     }
     Ok(checkpoint)

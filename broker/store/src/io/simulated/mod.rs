@@ -448,8 +448,8 @@ impl Disk for SimulatedDisk {
     }
 
     fn sync_all(&self, folder: &Path) -> io::Result<()> {
-        for path in self.paths() {
-            self.open(&path)?.sync_data()?;
+        for path in self.paths().iter().filter(|path| path.starts_with(folder)) {
+            self.open(path)?.sync_data()?;
         }
         self.sync_folder(folder)
     }
