@@ -100,16 +100,17 @@ pub(crate) fn heartbeat(
         accepts_requests: !request.ext.contains(SDK_WITHOUT_STREAM),
         topics: Arc::default(),
     };
+    let mut consumers = Vec::from_iter(&data.consumer_data_set);
+    consumers.retain(|consumer| !consumer.group_name.is_empty());
+    // With this field, the sender asks the broker to refuse a missing group instead of creating it. All groups are
+    // checked first, so that a refused heartbeat changes nothing.
+    if request.ext.contains(EXISTING_GROUP) {
+        for consumer in &consumers {
+            broker.metadata.check_group_exists(&consumer.group_name)?;
+        }
+    }
     let is_slave = broker.config.get().is_slave();
-    for consumer in &data.consumer_data_set {
-        let group = consumer.group_name.as_str();
-        if group.is_empty() {
-            continue;
-        }
-        // With this field, the sender asks the broker to refuse a missing group instead of creating it.
-        if request.ext.contains(EXISTING_GROUP) {
-            broker.metadata.check_group_exists(group)?;
-        }
+    for consumer in consumers {
         filter_changes.extend(register_consumer(broker, consumer, &member, is_slave));
     }
     for producer in &data.producer_data_set {

@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
+use minimq_protocol::header::EXISTING_GROUP;
 use minimq_testkit::wait::until_async;
 
 use super::support::wire::*;
-use super::support::{Harness, let_pass, manual_time};
+use super::support::{Harness, consumer, let_pass, manual_time};
 
 fn subscribed<'a>(topics: &'a [(&'a str, &'a str)]) -> Consumer<'a> {
     Consumer {
@@ -158,4 +159,27 @@ async fn lock_and_unlock_requests_of_a_connection_keep_their_order() {
             .call(&queues(request::UNLOCK_BATCH_MQ, "c2", "G"))
             .await);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_heartbeat_that_is_refused_for_one_group_joins_no_other() {
+    let broker = Harness::start(&[]).await;
+    broker.create_topic("T", 1).await;
+    let mut other = broker.connect().await;
+    let known = Consumer {
+        group: "known",
+        ..subscribed(&[("T", "*")])
+    };
+    ok(&other.heartbeat("other", &known).await);
+
+    let mut both = consumer("known", "T", ("TAG", "*"), 1);
+    let missing = consumer("missing", "T", ("TAG", "*"), 1);
+    both.consumer_data_set.extend(missing.consumer_data_set);
+    let heartbeat = Command::request(request::HEART_BEAT)
+        .with_body(both.to_wire())
+        .with_ext(EXISTING_GROUP, "true");
+    let refused = broker.call(heartbeat).await;
+    assert_eq!(refused.code, response::SUBSCRIPTION_GROUP_NOT_EXIST);
+    let members = other.consumers("known").await;
+    assert_eq!(members.body, r#"{"consumerIdList":["other"]}"#);
 }
