@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use minimq_protocol::body::FullTopic;
+use minimq_protocol::internal::catalog::broker_keys::CLUSTER_KEYS;
 use minimq_protocol::internal::dedup::WINDOW_ATTRIBUTE;
 use serde_json::Value;
 
@@ -90,6 +91,11 @@ impl DriftCategory {
     /// The advice for a key whose values differ. Of two numbers it suggests the larger, because a smaller time or limit
     /// could lose messages.
     fn remedy(&self, name: &str, key: &str, values: [Option<&Value>; 2]) -> String {
+        if self.kind == BROKER_CONFIG.kind && !CLUSTER_KEYS.contains(&key) {
+            return format!(
+                "{key} cannot be changed at run time: start the brokers of all sets with the same value"
+            );
+        }
         let texts = values
             .into_iter()
             .flatten()
@@ -235,5 +241,18 @@ async fn report_differing_accounts(
             "compare `mqadmin user list` and `listAcl`. Repeat a deletion that a set has missed; `copyUser` and \
              `copyAcl` fill a new set",
         ));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_remedy_names_cluster_alter_only_for_a_key_that_it_takes() {
+        let values = [Value::from(1), Value::from(2)];
+        let remedy = |key| BROKER_CONFIG.remedy("c", key, values.each_ref().map(Some));
+        assert!(remedy("maxMessageSize").contains("cluster alter -c c --set maxMessageSize=2"));
+        assert!(!remedy("messageDelayLevel").contains("cluster alter"));
     }
 }
