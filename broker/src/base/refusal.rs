@@ -12,7 +12,7 @@ use minimq_protocol::internal::attributes::AttributeError;
 use minimq_protocol::internal::catalog::map;
 use minimq_protocol::internal::limits::SettingError;
 use minimq_protocol::refusal::RefusalKind;
-use minimq_store::{AppendError, Shut, Store, StoreError};
+use minimq_store::{AppendError, Shut, Store, StoreError, internal};
 use tokio::task::JoinError;
 
 /// Prefix of the remark for a request that failed after some of its steps had taken effect.
@@ -74,6 +74,9 @@ impl Refusal {
     pub(crate) fn from_append_error(store: &Store, error: &AppendError) -> Self {
         let kind = match (error, store.log_store().gate().shut()) {
             (AppendError::Closed, _) => RefusalKind::Stopping,
+            (AppendError::Refused(why), _) if internal::is_from_fence(store, why) => {
+                RefusalKind::Fenced
+            }
             // `None` means that the store accepts writes again. It must have refused because of a role change, since no
             // other cause ends that quickly.
             (AppendError::Refused(_), Some((Shut::Slave, _)) | None) => RefusalKind::NotMaster,
@@ -162,5 +165,53 @@ impl From<AtomicFileError> for Refusal {
 impl From<StoreError> for Refusal {
     fn from(error: StoreError) -> Self {
         Self::unavailable(RefusalKind::StoreFailed, error)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::AtomicBool;
+
+    use minimq_store::io::SimulatedDisk;
+    use minimq_store::{AppendMessage, StoreClock, StoreConfig};
+
+    use super::*;
+
+    #[test]
+    fn a_message_that_the_fence_stops_in_the_store_is_refused_as_fenced() {
+        let mut config = StoreConfig::new("/s");
+        config.mapped_file_size_commit_log = 1 << 20;
+        config.max_message_size = 1 << 10;
+        let disk = Arc::new(SimulatedDisk::new());
+        let store = Store::open_on(&config, disk, StoreClock::System, |_| {}).unwrap();
+        let fence = minimq_store::Refusal {
+            path: "/s".into(),
+            reason: "fenced".into(),
+            until_restart: false,
+        };
+        internal::install_fence(&store, Arc::new(AtomicBool::new(true)), fence);
+
+        let host = "127.0.0.1:1".parse().unwrap();
+        let message = AppendMessage {
+            topic: "T",
+            queue_id: 0,
+            flag: 0,
+            sys_flag: 0,
+            born_timestamp: 0,
+            born_host: host,
+            store_host: host,
+            reconsume_times: 0,
+            prepared_transaction_offset: 0,
+            body: b"late",
+            properties: b"",
+            appended_properties: b"",
+            joins_previous: false,
+        };
+        let mut outcomes = Vec::new();
+        let _ = store.append(&[message], &mut outcomes);
+        let error = outcomes.remove(0).unwrap_err();
+        let refusal = Refusal::from_append_error(&store, &error);
+        assert_eq!(refusal.kind, Some(RefusalKind::Fenced));
     }
 }

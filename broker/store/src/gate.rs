@@ -134,6 +134,12 @@ impl Gate {
         }
     }
 
+    /// Whether `refusal` came from the fence, which may have been lifted since.
+    pub(crate) fn is_from_fence(&self, refusal: &Arc<Refusal>) -> bool {
+        let fence = self.fence.get();
+        fence.is_some_and(|fence| Arc::ptr_eq(&fence.refusal, refusal))
+    }
+
     /// Shuts the gate permanently, because the store is closing.
     pub fn close(&self) {
         let mut reasons = self.reasons.write();

@@ -265,6 +265,11 @@ pub fn install_fence(store: &Store, is_up: Arc<std::sync::atomic::AtomicBool>, r
     store.log_store().gate().install_fence(is_up, refusal);
 }
 
+#[must_use]
+pub fn is_from_fence(store: &Store, refusal: &Arc<Refusal>) -> bool {
+    store.log_store().gate().is_from_fence(refusal)
+}
+
 pub fn replace_file(path: &Path, content: &[u8]) -> Result<(), StoreError> {
     crate::small_file::replace_file(&crate::io::RealDisk, path, content)
 }

@@ -6,7 +6,6 @@ use minimq_client::internal::{LONE_NAME_SERVER, WRONG_BROKER};
 use minimq_client::{CallError, Error, ErrorKind, SendError};
 use minimq_common::acl::internal::USER_REMARK;
 use minimq_protocol::code::response::{NO_PERMISSION, SYSTEM_ERROR};
-use minimq_protocol::internal::standby::FENCED;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Cause {
@@ -32,9 +31,6 @@ pub(crate) enum Cause {
     Missing(Item),
     /// A broker cannot read its archive.
     ArchiveUnreadable,
-    /// The site is fenced. The remark names the remedy. `RefusalKind::Fenced` does not cover all such errors: if a send
-    /// gets as far as the store before the fence stops it, it is refused as `NotMaster`.
-    Fenced,
 }
 
 /// The kind of resource that a server reported as nonexistent or offline.
@@ -89,7 +85,6 @@ impl Cause {
         let has = |part| remark.contains(part);
         Some(match code {
             _ if has("access control is off") => Self::AccessControlOff,
-            _ if has(FENCED) => Self::Fenced,
             _ if has("the archive: ") => Self::ArchiveUnreadable,
             _ if let Some(item) = Item::missing_in(remark) => Self::Missing(item),
             NO_PERMISSION if has("black list") || has("cannot be changed at run time") => {

@@ -278,7 +278,6 @@ fn advice(error: &Error) -> Option<&'static str> {
              broker"
         }
         Error::SendFailed { source, .. } | Error::Interrupted { source } => return advice(source),
-        _ if Cause::of(error) == Some(Cause::Fenced) => return None,
         Error::Refused { .. } if let Some(kind) = error.refusal_kind() => match kind {
             RefusalKind::NotMaster | RefusalKind::Stopping => {
                 "`mqadmin cluster list` shows the master; during a handover, try again in a few seconds"
@@ -296,6 +295,8 @@ fn advice(error: &Error) -> Option<&'static str> {
             RefusalKind::Unconfirmed => {
                 "`mqadmin broker replicas` shows the slaves; repeat the command when they are in sync"
             }
+            // The remark names the remedy.
+            RefusalKind::Fenced => return None,
             _ => "the broker's log says more",
         },
         Error::Refused { code, .. } => match *code {
@@ -338,7 +339,6 @@ fn advice_for_cause(cause: Cause) -> Option<&'static str> {
             "for users, run `minimq node` with --key (docs/operate/deploy.md); with separate roles, see \
              docs/operate/secure.md. The accounts of plain_acl.yml need aclEnable=true"
         }
-        Cause::Fenced => return None,
         Cause::FixedKey => "such keys are changed in the file only, with a restart",
         Cause::UserDenied => {
             "a Super user sees the rule with `mqadmin user check`, and changes it with `user grant` or `user alter`"

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
 use minimq_client::admin::Expression;
-use minimq_client::{Delivery, ErrorKind, Filter, PullConsumer, StartFrom};
+use minimq_client::{Delivery, ErrorKind, Filter, PullConsumer, RefusalKind, StartFrom};
 use minimq_common::internal::escape_line;
 use minimq_protocol::{name, perm};
 use serde_json::json;
@@ -15,7 +15,6 @@ use super::last_messages::newest;
 use crate::commands::shared::formats::{Charset, message_json, message_line};
 use crate::connection::context::Context;
 use crate::dialect;
-use crate::failure::cause::Cause;
 use crate::failure::{Failure, cannot};
 use crate::options::period::Period;
 use crate::options::values::{integer, refuse_without, seconds, variant};
@@ -331,7 +330,8 @@ async fn consume_as_group(
         .map(|problem| problem.error);
     let refusal = errors
         .find(|error| {
-            error.kind() == ErrorKind::PermissionDenied || Cause::of(error) == Some(Cause::Fenced)
+            error.kind() == ErrorKind::PermissionDenied
+                || error.refusal_kind() == Some(RefusalKind::Fenced)
         })
         .filter(|_| output.written == 0);
     consumer.shutdown().await;
