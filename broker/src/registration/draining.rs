@@ -16,8 +16,8 @@ pub(super) fn restrict_topics(topics: &mut BTreeMap<String, FullTopic>, state: S
         return;
     }
     let is_retired = state == SetState::Retired;
-    // Name servers take a registration of exactly one topic for an incremental update, but an empty registration for
-    // the broker's complete topic table. So never remove the only topic.
+    // Name servers take a registration of exactly one topic as an incremental update, but an empty registration as the
+    // broker's complete topic table. So never remove the only topic.
     if topics.len() > 1 {
         // Hide the template topic for auto-creation, because proxies create new topics at every set that has it.
         topics.remove(name::AUTO_CREATE_TOPIC);

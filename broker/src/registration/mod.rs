@@ -3,8 +3,8 @@
 //! - At startup, once the broker's role is known: the whole topic table.
 //! - At once after a change: only the changed topics, if the name server accepts that.
 //! - When a lost connection to a name server is back: the whole table, since that server has forgotten the broker.
-//! - Every 30 s by default: the whole table. Without `forceRegister`, normally only if a name server has another
-//!   version of it.
+//! - Every 30 s by default: the whole table. Without `forceRegister`, this is normally skipped if every name server has
+//!   the table's current version.
 //!
 //! A slave sends only the version of its table, because name servers take the topics of a set from its master.
 
@@ -59,9 +59,9 @@ struct EncodedRegistration {
     bytes: Bytes,
     crc: i32,
     is_compressed: bool,
-    /// The `brokerId` of a slave that has left its topics out of the body. The request must carry this id even if the
-    /// broker has become master since. Otherwise the name server would remove all its routes. A new master registers
-    /// again anyway.
+    /// Set to the slave's `brokerId` if the body was made on a slave, and so has no topics. The request must carry this
+    /// id even if the broker has become master since, because a master's empty table would remove all the set's routes.
+    /// A new master registers again anyway.
     slave_id: Option<i64>,
 }
 
@@ -88,8 +88,8 @@ pub(crate) struct Registrar {
 }
 
 impl Registrar {
-    /// Waits until the broker is registered for the first time, but only briefly for a name server that hangs.
-    /// Afterwards clients find this broker.
+    /// Waits until the broker is first registered, so that clients find it. Waits only briefly for a name server that
+    /// hangs.
     pub(crate) async fn wait_for_first_registration(self: &Arc<Self>) {
         if name_servers_of(&self.config.get()).is_empty() {
             tracing::warn!(
@@ -290,12 +290,12 @@ impl Registrar {
         topic: Option<Arc<TopicConfig>>,
         full_body: &OnceCell<EncodedRegistration>,
     ) -> CallOutcome {
-        // Uses the present state of the topic, so that a deleted topic does not come back.
+        // Look the topic up again, so that a topic that was deleted meanwhile is not registered.
         let topic = topic.and_then(|topic| self.topics.get(&topic.topic_name));
         let body = match &topic {
             Some(topic) => self.encode(self.topics.single_topic_body(topic)),
             None => {
-                // With many topics, this takes some time.
+                // Encoding many topics takes some time, so it runs on another thread.
                 let make = async || {
                     let registrar = self.clone();
                     in_thread(move || registrar.encode_full()).await

@@ -46,7 +46,7 @@ struct Call {
 }
 
 impl NameServer {
-    /// When changes stop waiting for the answer.
+    /// When requests that change a topic stop waiting for the answer to the call in flight.
     fn wait_deadline(&self) -> Option<Instant> {
         let timeout = if self.has_answered {
             REGISTRATION_WAIT
@@ -63,7 +63,7 @@ pub(super) enum CallOutcome {
     NoAnswer,
     /// The server refuses a registration with a single topic, at least for now.
     SingleTopicRefused,
-    /// The server has registered the change, or refused it.
+    /// The server has accepted the registration, or has refused the whole table.
     Answered {
         accepts_single_topic: bool,
     },

@@ -78,7 +78,7 @@ fn local_first_ms(broker: &Broker, topic: &str) -> Result<Option<i64>, Refusal> 
     Ok(first_times.into_iter().min())
 }
 
-/// `header.after` continues from where an earlier answer stopped.
+/// Checks the archive in pages. `header.after` says where the previous answer stopped.
 pub(super) fn verify(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: VerifyArchiveRequest<'_> = request.header()?;
     require_topic(broker, header.topic)?;

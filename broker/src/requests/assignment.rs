@@ -152,7 +152,8 @@ fn assigned_queues(
     )
 }
 
-/// This waits for the name servers, so it runs in its own task, outside the concurrency limit for admin requests.
+/// The handler waits for the name servers, so it runs in its own task, outside the concurrency limit for admin
+/// requests.
 pub(crate) fn query_assignment(
     cx: &mut RequestContext<'_, '_>,
     request: Command,

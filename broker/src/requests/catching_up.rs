@@ -18,9 +18,9 @@ use crate::services::Broker;
 
 use super::{access, offsets};
 
-/// How long a request waits for the broker to catch up. A connection is not read while its requests wait, so the next
-/// request can be delayed by twice this time. That delay must stay below 1 s, because the gRPC proxy waits only that
-/// long beyond the poll time of a receive.
+/// How long a request waits for the broker to catch up. A connection is not read while its requests wait, so a request
+/// that arrives meanwhile may wait twice. Both waits together must stay below 1 s, because the gRPC proxy gives up on a
+/// receive 1 s after its poll time.
 pub(super) const CATCH_UP_WAIT: Duration = Duration::from_millis(400);
 
 /// Whether a request is served without waiting. Exempt are the requests that master and slaves need in order to catch

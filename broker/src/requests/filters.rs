@@ -42,8 +42,8 @@ pub(super) fn parse_change(_: &Broker, request: &Command) -> Result<SettingChang
     })
 }
 
-/// Keeps only the attachments that the caller may see. A caller that may not inspect the cluster also sees only the
-/// versions of those attachments' filters.
+/// Keeps only the attachments that the caller may see. Unless the caller may inspect the cluster, also removes the
+/// versions of filters that no visible attachment uses.
 fn retain_visible(mut body: DeployedFilters, rights: &Rights) -> DeployedFilters {
     body.attached.retain(|entry| {
         rights.sees_group_in_topic(&entry.attachment.group, &entry.attachment.topic)

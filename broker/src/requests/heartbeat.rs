@@ -75,7 +75,7 @@ pub(crate) fn heartbeat(
         .capture_durability()
         .with_forced_fsync()
         .allow_without_slave();
-    // The versions of the tables show later whether a topic or a group was created.
+    // Comparing these versions later shows whether the heartbeat has created a topic or a group.
     let versions = || (broker.topics.version(), broker.groups.version());
     let versions_before = versions();
     let mut filter_changes = Vec::new();
@@ -204,7 +204,7 @@ fn create_retry_topic(broker: &Broker, consumer: &ConsumerData, queues: i32) {
         .metadata
         .topic_or_create(&retry, queues, perm::READ | perm::WRITE, flag);
     if let Err(refusal) = created {
-        // The group can still consume. If it sends a message back, the refusal gives the reason.
+        // The group can still consume. It learns the reason when it sends a message back and is refused.
         tracing::warn!(group, topic = retry, "not created: {}", refusal.remark);
     }
 }

@@ -73,6 +73,8 @@ pub(crate) fn query(cx: &mut RequestContext<'_, '_>, request: Command) -> Result
 
 /// Answers a query for which there is no committed offset. The answer "not found" lets the client choose where to
 /// start. With `setZeroIfNotFound=false`, that is always the answer.
+///
+/// A query with `STARTED_MS_AGO_FIELD` comes from another set's master, and announces when the group started there.
 fn query_without_offset(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: QueryConsumerOffsetRequest<'_> = request.header()?;
     let queue = GroupQueue::new(header.consumer_group, header.topic, header.queue_id);
@@ -83,8 +85,9 @@ fn query_without_offset(broker: &Arc<Broker>, request: &Command) -> Handled {
     } else if header.set_zero_if_not_found != Some(false)
         && let Some(default) = broker.positions.default_offset(queue)
     {
-        // Meanwhile, a pull of another queue may have stored the group's start offsets for all queues. `default_offset`
-        // then mistakes this queue for a newly added one, and returns its beginning. So prefer the stored offset.
+        // After `query` found no offset, a pull of another queue may have stored the group's start offsets for all
+        // queues. `default_offset` then mistakes this queue for a newly added one, and returns its beginning. So prefer
+        // the stored offset.
         let stored = (broker.positions).committed(queue.group, queue.topic, queue.queue_id);
         let offset = stored.filter(|offset| *offset >= 0).unwrap_or(default);
         return Ok(success(request).with_header(&QueryConsumerOffsetResponse { offset }));

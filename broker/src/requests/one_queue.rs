@@ -52,8 +52,8 @@ pub(crate) fn move_queue_offset(
         .receive_stats(group, topic, queue_id)
         .map(|stats| stats.cursor)
     {
-        // The group receives. A forward move ends the skipped messages below the cursor, and advances the cursor over
-        // the rest. Messages outside the skipped range stay in flight.
+        // The group is in receive mode. A forward move ends the skipped messages that lie below the cursor, and moves
+        // the cursor past the other skipped ones. Messages outside the skipped range stay in flight.
         let steps = if header.from < header.to {
             vec![
                 Step::End(header.from..header.to.min(cursor).max(header.from)),

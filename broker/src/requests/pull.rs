@@ -159,9 +159,10 @@ fn poll_timeout(header: &PullMessageRequest<'_>, config: &BrokerConfig) -> Durat
     Duration::from_millis(timeout_ms.clamp(0, MAX_POLL_TIMEOUT_MS) as u64)
 }
 
-/// Whether this is a slave that must not serve the group. It must not if it has yet to catch up with its master, or if
-/// the group has to follow a seek. Nor must it serve if it may have fallen behind again while it forwards the group's
-/// commits to the master.
+/// Whether this is a slave that must give the group no messages, for one of these reasons:
+/// - It has yet to catch up with its master.
+/// - It may have fallen behind again, and it forwards the group's commits to the master.
+/// - The group has to follow a seek, which only the master can end.
 ///
 /// A slave that is behind may not know that the master has deleted and recreated the topic. An offset from the old
 /// topic, committed at the master, would make the group skip messages of the new topic.

@@ -73,8 +73,8 @@ pub(crate) fn check(broker: &Broker, source: Source, command: &Command) -> Resul
     if let Some((client, request)) = unwrap_forwarded(control, source, command) {
         return check(broker, client, &request);
     }
-    // A proxy probes whether the broker is reachable. It has no account, so authenticating its probes would fill the
-    // audit log with refusals. Answer them with "not supported" instead.
+    // A proxy sends probes to see whether the broker is reachable. They name no account, so authenticating them would
+    // fill the audit log with refusals. Answer them with "not supported" instead.
     if code == request::DESCRIBE_FOR_SDK && command.ext.contains(PROBE_FIELD) {
         return Err(not_supported(code));
     }

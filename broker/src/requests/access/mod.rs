@@ -98,8 +98,8 @@ fn prepare_initial_users(config: &BrokerConfig, persist: bool) -> Result<(), Acl
             rocketmq_users.display()
         );
     }
-    // Create the users, unless the users file has been lost after it was replicated. Recreating it then would bring
-    // back the initial passwords.
+    // Create the users, unless this broker once had a replicated users file and has lost it. Recreating that file would
+    // bring back the initial passwords.
     if has_users_to_add && !config.has_lost_users() {
         let accounts_to_migrate = user_config.migrates.then(|| acl_settings(config));
         create_initial_users(&file, &configured, accounts_to_migrate.as_ref(), persist)?;

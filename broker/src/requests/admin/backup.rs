@@ -26,8 +26,8 @@ struct CopyRange {
     end: i64,
     /// Every record that was acknowledged by this time lies below `end`.
     time: i64,
-    /// Whether the log is confirmed up to `end`. If not, a failover may truncate the range, and no later copy could
-    /// continue this one.
+    /// Whether the log is confirmed up to `end`. If not, a failover may truncate the range, and a later backup could
+    /// then not continue from `end`.
     is_confirmed: bool,
 }
 
@@ -82,9 +82,9 @@ pub(crate) fn begin(broker: &Arc<Broker>, request: &Command) -> Handled {
         time: broker.clock.now_ms(),
     };
     let mut answer = success(request).with_header(&header);
-    // Only flag an unconfirmed end, and do not refuse. The last surviving member of a set never learns that its last
-    // records were confirmed. Their producers may still have got an acknowledgement, so the backup must include those
-    // records.
+    // If the end is unconfirmed, say so in the answer, but do not refuse. The last surviving member of a set never
+    // learns that its last records were confirmed. Their producers may still have got an acknowledgement, so the backup
+    // must include those records.
     if !range.is_confirmed && broker.role.uses_elections() {
         answer.ext.push(UNCONFIRMED_FIELD, "true");
     }
@@ -133,8 +133,8 @@ pub(crate) fn follow(broker: &Arc<Broker>, request: &Command) -> Handled {
     range.set = broker.identity.name.to_string();
     range.file_size = broker.store.log().file_size();
     range.has_standby = broker.log.has_standby();
-    // Each deletion of a topic has a higher log offset than the one before, so the highest offset shows the standby
-    // whether there are new deletions.
+    // Each deletion of a topic is recorded at a higher log offset than the previous one, so the highest offset shows
+    // the standby whether there are new deletions.
     let deletions = broker.store.queues().deleted_topics().into_iter();
     range.deletions = deletions.map(|(_, below)| below).max().unwrap_or(0);
     let users = broker

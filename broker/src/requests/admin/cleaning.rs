@@ -53,8 +53,8 @@ pub(crate) fn clean_unused_topics(broker: &Arc<Broker>, request: &Command) -> Ha
     Ok(success(request))
 }
 
-/// Holding the journal's writer keeps topics from being created meanwhile. The journal replicates the deletions, so
-/// master and slaves agree on the queue offsets if a topic is recreated later.
+/// Deletes through the journal, and holds its writer to keep topics from being created meanwhile. The journal
+/// replicates the deletions, so master and slaves agree on the queue offsets if a topic is recreated later.
 fn delete_unused_topics(broker: &Broker) -> Result<Vec<Box<str>>, Refusal> {
     let mut writer = broker.log.writer()?;
     let unused = internal::unused_topics(&broker.store, |topic| broker.topics.contains(topic));

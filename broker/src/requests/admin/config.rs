@@ -100,7 +100,7 @@ pub(crate) fn update(
     }
 }
 
-/// An empty value removes the key.
+/// Sets one broker key in the catalog, or removes it if the value is empty.
 fn update_cluster(
     broker: &Arc<Broker>,
     sender: AuthorizedRequest,
@@ -137,8 +137,8 @@ fn update_locally(
             .entries()
             .any(|entry| entry.key.trim() == "brokerPermission");
     if sets_permission {
-        // Write the current version again as a no-op. If metadata cannot be written, the request then fails before
-        // anything has changed.
+        // Test that the journal can be written, by writing the current version again. If it cannot, the request fails
+        // before anything has changed.
         let mut writer = broker.log.journal.writer()?;
         writer.write([Change::TopicsVersion(broker.topics.version())])?;
     }

@@ -45,7 +45,8 @@ fn add_progress(
 ) {
     let counts_losses = !is_offline_and_unsubscribed(broker, group, topic);
     for queue_id in 0..queues {
-        // The backlog below excludes deleted messages, so update the count of lost messages first.
+        // The backlog below leaves out messages that were deleted before the group consumed them. Count those as lost
+        // first.
         if counts_losses {
             broker
                 .positions

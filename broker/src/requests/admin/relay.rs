@@ -61,7 +61,7 @@ fn find_consumer(broker: &Broker, group: &str, client: &str) -> Result<Member, R
     Ok(member)
 }
 
-/// With `message_offset`, the record at that log offset becomes the request's body.
+/// Forwards `command` to `member`. With `message_offset`, the record at that log offset becomes the request's body.
 fn relay(
     cx: &mut RequestContext<'_, '_>,
     command: Command,

@@ -48,7 +48,8 @@ pub(crate) fn runtime_info(broker: &Arc<Broker>, request: &Command) -> Handled {
 /// How long a group's lost messages are reported after its last loss.
 const LOSS_REPORT_PERIOD_MS: i64 = 24 * 3_600_000;
 
-/// The log's average growth is computed with at least this age, so that the first messages do not give a huge rate.
+/// A younger log counts as this old when its average growth is computed, so that its first messages do not give a huge
+/// rate.
 const MIN_LOG_AGE_MS: i64 = 60_000;
 
 #[derive(Default)]
@@ -257,7 +258,7 @@ impl StatsTable {
         );
     }
 
-    /// Adds counts and times of each stage of a send and of the store, which RocketMQ does not have.
+    /// Adds the counters and timings of the stages of a send, and those of the store. RocketMQ does not report these.
     fn add_stage_counters(&mut self, broker: &Broker) {
         for (name, value) in broker.stats.send.snapshot() {
             self.put(format!("send.{name}"), value);

@@ -94,9 +94,9 @@ pub(crate) fn unwrap_forwarded(
     if control.allows(&control.sender_via(forwarded, peer), Right::ADMIN) {
         return Some((source, request));
     }
-    // Otherwise assume a slave without an account, which leaves the client's signature in place. Anyone could have
-    // forged the client address, so use the peer's address instead. A claim that the client used a gateway is safe to
-    // accept, because it only disables the IP white lists.
+    // No admin has signed, so assume that the slave has no account and has left the client's signature in place. Anyone
+    // could have forged the client address, so use the peer's address instead. A claim that the client used a gateway
+    // is safe to accept, because it only disables the IP white lists.
     let gateway_client = peer
         .gateway_client
         .or(source.gateway_client.map(|_| peer.peer));

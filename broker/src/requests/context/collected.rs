@@ -21,8 +21,8 @@ use super::pending_queues::PendingQueues;
 #[derive(Debug)]
 pub(crate) struct CollectedSends {
     pub(crate) requests: Vec<SendRequest>,
-    /// The queues in which a quota has refused a send, and whose later pipelined sends are refused too. Each has its
-    /// last refusal (`send/quota.rs`).
+    /// The last refusal for each queue in which a quota has refused a send. Sends that were pipelined behind the
+    /// refused one are refused too, to keep their order (`send/quota.rs`).
     pub(crate) interrupted: HashMap<u64, Exceeded>,
     /// The order of the sends that wait in separate tasks, by topic.
     pub(crate) pending_queues: PendingQueues,

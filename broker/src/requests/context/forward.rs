@@ -123,8 +123,8 @@ impl ForwardQueue {
 }
 
 /// Whether this slave may answer a deletion with success and do nothing. Some tools send a deletion to the master and
-/// to every slave, and the master's deletion is replicated anyway. It is unsafe if the sender could have mistaken this
-/// broker for the master, because then no broker would carry out the deletion.
+/// to every slave, and the master's deletion is replicated anyway. Doing nothing is unsafe if the sender could have
+/// mistaken this broker for the master, because then no broker would carry out the deletion.
 pub(crate) fn may_leave_to_master(broker: &Broker) -> bool {
     // That mistake is possible if masters are elected, if this broker was recently the master, or if the master is
     // unreachable.
@@ -186,8 +186,8 @@ async fn connect_to_master(broker: &Broker) -> Option<Connection> {
     ) {
         // A former master: use its successor's address for clients.
         (true, Some(_)) => broker.master.places()?.clients,
-        // Any other slave: use only a master that authorises the client itself, because a slave's users may be out of
-        // date.
+        // Any other slave: use only a master that authorises the client itself, because this slave's copy of the users
+        // may be out of date.
         (true, None) => broker.master.authorizing_address()?,
         (false, None) => broker.identity.address.clone(),
         // The handover is still in progress.
@@ -199,7 +199,7 @@ async fn connect_to_master(broker: &Broker) -> Option<Connection> {
         .ok()
 }
 
-/// Returns the requests to retry.
+/// Forwards the requests, and relays the final answers. Returns the requests to retry.
 async fn forward_batch(
     master: &Connection,
     signing: Signing,

@@ -243,7 +243,8 @@ impl RequestContext<'_, '_> {
         Ok(())
     }
 
-    /// The body of `run_blocking`. It is not generic, to avoid compiling two tasks for each of some fifty handlers.
+    /// The body of `run_blocking`. It is not generic, to avoid compiling its async task and its blocking task again for
+    /// each of some fifty handlers.
     fn run_blocking_boxed(&mut self, request: Command, work: BlockingWork) -> Result<(), Refusal> {
         let semaphore = permits::semaphore_for(self.broker, &request);
         let admission = reserve_request_bytes(self.broker, &request)?;

@@ -24,7 +24,8 @@ pub(crate) struct PendingQueues(BTreeMap<String, PendingQueue>);
 #[derive(Debug, Default)]
 struct PendingQueue {
     removals: Vec<CancellationToken>,
-    /// The number of removals that arrived after the last send. That send already waits for the earlier removals.
+    /// The number of removals that arrived after the last send. The next send waits only for these, because the last
+    /// send already waits for the others.
     new_removals: usize,
     last_send: Option<CancellationToken>,
 }

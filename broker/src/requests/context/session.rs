@@ -33,8 +33,8 @@ pub(crate) struct Session {
     /// Whether the client uses the VIP port, which does not serve pulls.
     pub(crate) vip: bool,
     connection: Connection,
-    /// If the peer is a proxy, it can keep one long poll open to learn when its client's access rights are revoked.
-    /// Dropping this guard ends that poll.
+    /// A proxy can keep one long poll open to learn when its client's access rights are revoked. Dropping this guard
+    /// ends that poll.
     pub(crate) rights_watch: Option<DropGuard>,
 }
 

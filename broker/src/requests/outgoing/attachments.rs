@@ -1,5 +1,5 @@
-//! Detects the attachments that other broker sets have and this one lacks. `consume/filters/missing.rs` describes the
-//! consequences.
+//! Detects the attachments that other broker sets have and this one lacks. While an attachment is missing, its group
+//! gets no messages of its topic here (`consume/filters/missing.rs`).
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;

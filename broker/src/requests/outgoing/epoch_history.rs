@@ -16,7 +16,7 @@ pub(crate) fn encode(epochs: &[Epoch]) -> String {
     serde_json::Value::from_iter(rows).to_string()
 }
 
-/// `None` if the text is malformed, or no log can have these epochs.
+/// `None` if the text is malformed, or if the epochs are out of order or too many.
 pub(super) fn decode(text: &str) -> Option<Vec<Epoch>> {
     let rows: Vec<(i64, i64, u64)> = serde_json::from_str(text).ok()?;
     let epoch = |(number, start, mark)| Epoch {

@@ -86,8 +86,10 @@ impl FilterRunner for ConnectedFilterServers {
     }
 
     /// Loads a module into all filter servers, blocking the thread. Without an attachment they only compile it, which
-    /// validates it. Returns whether at least one has loaded it. Fails if any server refuses the module or is still
-    /// compiling it. Also fails if no server answers, and the first call has timed out.
+    /// validates it. Returns whether at least one has loaded it.
+    ///
+    /// Fails if any server refuses the module or is still compiling it. If no server answers, fails only if the call to
+    /// the first one has timed out.
     fn load_everywhere(
         &self,
         attachment: Option<&FilterAttachment>,

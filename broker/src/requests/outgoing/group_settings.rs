@@ -25,8 +25,8 @@ const BROKER_TIMEOUT: Duration = Duration::from_secs(2);
 /// has not reached yet would undo the deletion.
 const DELETION_GRACE: Duration = Duration::from_secs(2);
 
-/// Copies the group, if another set has it. The requests are made on behalf of `caller`, the gRPC client, so this
-/// broker needs no account at the other brokers.
+/// Copies the group, if another set has it. This broker asks in the name of `caller`, the gRPC client, so it needs no
+/// account at the other brokers.
 pub(crate) async fn copy_missing_group(
     metadata: &Metadata,
     client: &Client,

@@ -51,7 +51,7 @@ pub(crate) const HIDDEN_ATTACHMENTS: &str = "hiddenAttachments";
 /// A field of `GET_ALL_CONSUMER_OFFSET`: only these topics, separated by `;`. A broker that does not know the field
 /// answers with all topics.
 pub(crate) const TOPIC_LIST: &str = "topicList";
-/// A field of `GET_ALL_CONSUMER_OFFSET`: the sender contacts this broker for the first time, so this broker may not
+/// A field of `GET_ALL_CONSUMER_OFFSET`: the sender contacts the receiver for the first time, so the receiver may not
 /// know the sender's set yet.
 pub(crate) const FIRST_CONTACT_FIELD: &str = "greeting";
 /// A field of the answer to a request with [`TOPIC_LIST`]: offsets were left out, because the caller may not see them.

@@ -4,8 +4,8 @@
 //! 1. `find_sets` gets the other broker sets from the name servers.
 //! 2. `ask_sets` asks those sets for their readers, and *adopts* each reader: gives it offsets at the beginning of the
 //!    queues here.
-//! 3. `publish` stores in `positions.new_sets` the topics about which all sets have answered, for the handlers of
-//!    offset requests. On the other topics, every group without offsets starts at the beginning.
+//! 3. `publish` records in `positions.new_sets` the topics about which all sets have answered. The handlers of offset
+//!    requests read that record. On any other topic, every group without offsets starts at the beginning.
 //!
 //! Each set is asked about each topic once, as early as possible: a group that appears after the answer really is new,
 //! and chooses its own start. A topic is *pending* until a set has answered about it. That state is not persisted, so a
@@ -102,7 +102,8 @@ pub(crate) fn adopt_readers(
     broker: Arc<Broker>,
     peers: Arc<dyn Peers>,
 ) -> impl Future<Output = ()> {
-    // Set this before the task is first polled, so that early offset requests wait for a round too.
+    // Mark the task as running before it is first polled, so that offset requests that arrive earlier wait for a round
+    // too.
     broker
         .positions
         .new_sets
@@ -190,7 +191,8 @@ impl Discovery<'_> {
             set.addresses = route.broker_addrs;
             set.last_listed = Instant::now();
         }
-        // An unlisted set may return, and is kept, unless the catalog says that it was removed for good.
+        // Keep a set that the name servers no longer list, since it may return, unless the catalog says that it is
+        // retired.
         let catalog = &self.client.broker.log.tables().catalog;
         let is_retired = |name: &str| {
             catalog
@@ -202,8 +204,8 @@ impl Discovery<'_> {
     }
 
     /// Tells the other masters about the groups that have started here. If a set misses the announcement, it chooses
-    /// the group's start itself when the group first reads there. If that set has restarted by then, the group starts
-    /// at the beginning.
+    /// the group's start itself when the group first reads there. If that set has restarted by then, it starts the
+    /// group at the beginning.
     async fn announce_starts(&self) {
         let DiscoveryClient { broker, peers } = self.client;
         let started = std::mem::take(&mut *broker.positions.new_sets.unannounced.lock());
@@ -228,7 +230,7 @@ impl Discovery<'_> {
         }
     }
 
-    /// Fails with the reason why a topic is still pending.
+    /// Asks each set about its pending topics. If a topic is still pending afterwards, the error says why.
     async fn ask_sets(&mut self) -> Result<(), String> {
         self.refresh_topics();
         let Self {
@@ -367,8 +369,8 @@ impl OtherSet {
         !self.addresses.is_empty() || self.last_listed.elapsed() < MAX_ABSENCE
     }
 
-    /// Sends a greeting without topics, if this master has no topics yet. Otherwise the other set would learn of this
-    /// set only much later. It could then mistake this new set for an old one that had been unreachable.
+    /// Greets the other set while this master has no topics to ask about. Without the greeting, that set would learn of
+    /// this set only much later. It could then mistake this new set for an old one that had been unreachable.
     async fn greet(&mut self, client: DiscoveryClient<'_>) {
         if !self.is_greeted
             && !client.broker.config.get().is_slave()
@@ -458,8 +460,8 @@ impl OtherSet {
         }
     }
 
-    /// Records that this set has answered about `topic`. A group that has started on the topic here is then never
-    /// rewound because of this set, even if it later reads from this set.
+    /// Records that the set `name` has answered about `topic`. A group that has already started on the topic at this
+    /// broker is then not rewound if it later reads from that set too.
     fn mark_answered(
         &mut self,
         client: DiscoveryClient<'_>,
