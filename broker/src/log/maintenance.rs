@@ -28,7 +28,7 @@ impl Log {
         self.snapshot_requested.store(true, Ordering::Release);
     }
 
-    /// Of several failures in a row, only the first is logged.
+    /// Records for `journal_problem` whether a tick failed. Of several failures in a row, only the first is logged.
     pub(crate) fn record_tick_outcome(&self, outcome: Result<(), Refusal>) {
         // A refusal during a handover or a shutdown is not a failure.
         let failure = outcome.err().filter(|refusal| !refusal.is_transient());
@@ -109,8 +109,8 @@ impl Log {
                 is_from_log,
             } => {
                 // `Following` is a slave, or a master that has yet to make its journal writable. Such a master always
-                // has work. A slave has work if the journal's queue has unread records, or if it is about to count as
-                // caught up.
+                // has work. A slave has work if the journal's queue has unread records, or if the next tick would
+                // record that its tables have caught up with the log.
                 let dispatched = self.store.dispatcher().position().get();
                 let queue = self.store.queues().get(JOURNAL_TOPIC, 0);
                 is_from_log && exports_need_marking
@@ -143,16 +143,16 @@ impl Log {
             || writer.is_snapshot_due(self.store.log().file_size(), blocks_retention)
     }
 
-    /// Whether the disk is nearly full and the snapshot is in the oldest log file. A new snapshot must then be written
-    /// early, because the space reserved for it may not last: growing consume queues can take as much as a whole log
-    /// file.
+    /// Whether the disk is nearly full and the snapshot is in the oldest log file. That file can be deleted only after
+    /// a new snapshot. The snapshot is written early, because growing consume queues can take as much space as a whole
+    /// log file, and so use up the space reserved for the snapshot.
     fn will_soon_block_retention(&self, writer: &Writer<'_, StoreLog>) -> bool {
         let log = self.store.log();
         internal::free_log_bytes(&self.store) < LOW_SPACE_FILES * log.file_size()
             && writer.has_snapshot_below(log.next_file_start(log.min_offset()).get())
     }
 
-    /// Runs one tick. A master also calls `write_more`. Blocks on disk I/O.
+    /// Runs one tick. On a master, `write_more` can add the caller's own changes to the journal. Blocks on disk I/O.
     pub(crate) fn maintain(
         &self,
         write_more: impl FnOnce(&mut Writer<'_, StoreLog>) -> Result<(), Refusal>,

@@ -97,7 +97,7 @@ impl Scrub {
                     tracing::error!(%error, "the scrub cannot check or correct a part of the store");
                     last_error = Some(error.to_string());
                     self.error.lock().clone_from(&last_error);
-                    // Charge one second's worth of bytes, as a backoff.
+                    // After an error, sleep for a second: `rate` is one second's worth of bytes.
                     rate
                 });
             }
@@ -116,7 +116,7 @@ impl Scrub {
         self.remaining_bytes.load(Ordering::Relaxed)
     }
 
-    /// Why a part of the store stays unchecked or wrong.
+    /// The last error of the scrub, as a message for operators.
     pub(crate) fn error(&self) -> Option<String> {
         let error = self.error.lock().clone()?;
         Some(format!(

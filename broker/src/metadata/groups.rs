@@ -42,8 +42,8 @@ impl Metadata {
             .iter()
             .filter_map(|group| self.expanded_retry_topic(group))
             .collect();
-        // If the request names a group twice, the last change of its retry topic wins. Sort, so that the change with
-        // the most queues comes last.
+        // If the request names a group twice, its retry topic is changed twice, and the last change wins. Sort, so that
+        // the change with the most queues comes last.
         retry_topics.sort_by_key(|topic| (topic.read_queue_nums, topic.write_queue_nums));
         let changes_retry_topic = !retry_topics.is_empty();
         let group_changes = groups.iter().map(|group| {
@@ -54,8 +54,8 @@ impl Metadata {
             topics_version = topics_version.next(now_ms);
             Change::Topic(topics_version, self.topics.with_current_extras(topic))
         });
-        // Register with the name servers even if the write fails: a long list spans several journal records, so some
-        // topics may have changed.
+        // Register with the name servers even if the write fails: a long list of changes spans several journal records,
+        // so some retry topics may have changed before the failure.
         let written = writer.write(group_changes.chain(topic_changes));
         if changes_retry_topic {
             self.registration.changed();

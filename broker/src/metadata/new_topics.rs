@@ -142,8 +142,8 @@ impl Metadata {
             return Err(Refusal::new(response::TOPIC_NOT_EXIST, remark));
         }
         let entry: TopicEntry = entry.decode().unwrap_or_default();
-        // Copy the attributes that this broker supports. An error about unsupported ones can be ignored here: the
-        // catalog entry is reported as pending anyway.
+        // Copy the attributes that this broker supports. The error about the other attributes is ignored here, because
+        // the broker already reports the catalog entry as not fully applied.
         let _ = self.set_supported_attributes(&mut topic, entry.attributes);
         Ok(topic)
     }

@@ -97,8 +97,9 @@ impl Metadata {
                 .is_some_and(|entry| config.set(key, entry.value, Reading::RunTime).is_ok())
         };
         let sets_log_retention = apply_setting("fileReservedTime");
-        // Only a positive value on a master can shorten the retention of dead letters. It may do so even if it equals
-        // the current setting, because the archive table may still have a higher value from an earlier run or master.
+        // `deadLetterReserveTime` can shorten the retention of dead letters only if it is positive and this broker is a
+        // master. It may do so even if the value is unchanged, because the archive table may still have a higher value
+        // from an earlier run or master.
         let sets_dlq_retention = apply_setting("deadLetterReserveTime")
             && config.archive.dead_letter_hours > 0
             && !config.is_slave();
@@ -189,9 +190,9 @@ impl Metadata {
         Ok(())
     }
 
-    /// The changes of the archive table for the retry topics of the groups that read the reduced topic. A retry topic
-    /// inherits its retention from its group's topics. So its retention is recomputed if it equals the reduced topic's
-    /// old one.
+    /// Returns the changes that lower the recorded retention of retry topics, for the groups that read the reduced
+    /// topic. A retry topic inherits its retention from its group's topics. If its retention equals `old_hours`, it may
+    /// have come from the reduced topic, and is therefore recomputed.
     fn retry_topic_reductions(&self, reduction: &RetentionReduction) -> Vec<Change> {
         let config = self.config.to_arc();
         let tables = self.log.tables();

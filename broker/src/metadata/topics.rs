@@ -134,8 +134,8 @@ impl Metadata {
             version = version.next(now_ms);
             Change::Topic(version, topic.clone())
         });
-        // A long list spans several journal records, so a failed write may still have changed some topics. Register
-        // with the name servers in that case too.
+        // A long list of changes spans several journal records, so a failed write may still have changed some topics.
+        // Register with the name servers in that case too.
         writer
             .write(changes.chain(archive_changes))
             .inspect_err(|_| self.registration.changed())?;

@@ -15,8 +15,8 @@ use crate::state::MAX_QUEUES;
 
 use super::{bool_label, is_system};
 
-/// Time limit for finding out when messages were stored, because this may read the disk. The remaining groups are
-/// reported without times.
+/// How long one scrape may spend on finding out when messages were stored, which may read the disk. After that, the
+/// remaining groups are reported without the ages of their messages.
 const STORE_TIME_BUDGET: Duration = Duration::from_millis(300);
 
 struct QueueProgress {
@@ -26,7 +26,8 @@ struct QueueProgress {
     /// Offset of the first message that is not pulled.
     pull_offset: i64,
     max_offset: i64,
-    /// The numbers of in-flight and of waiting messages. Only for a group that receives.
+    /// How many messages are in flight, and how many have yet to be handed to a consumer. `None` unless the group is in
+    /// receive mode.
     in_flight_and_waiting: Option<(i64, i64)>,
 }
 
@@ -74,8 +75,8 @@ impl Progress {
 }
 
 /// The (topic, group) pairs to report. A pair is included if it has a live subscription, or is a retry topic in which
-/// messages wait. It is also included if it has committed offsets, unless the group was deleted or no longer subscribes
-/// to the topic.
+/// messages wait. It is also included if the group has committed offsets in the topic, unless the group was deleted or
+/// no longer subscribes to the topic.
 fn topic_group_pairs(broker: &Broker) -> BTreeSet<(String, String)> {
     let offsets = broker.offsets.to_wrapper().offset_table;
     let mut pairs: BTreeSet<(String, String)> = offsets

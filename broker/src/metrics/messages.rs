@@ -34,7 +34,8 @@ impl StoredRow {
 
 pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     let topics = broker.stats.puts.all().into_iter();
-    // Retry and dead-letter topics are reported with their groups and not as topics.
+    // Retry and dead-letter topics are left out of the metrics of stored messages. Dead letters are counted by group
+    // below.
     let stored: Vec<StoredRow> = topics
         .filter(|(topic, _)| !is_retry_or_dlq_topic(topic))
         .flat_map(|(topic, puts)| {

@@ -56,8 +56,8 @@ impl Monitored for Broker {
     }
 
     fn is_master(&self) -> bool {
-        // A master refuses changes when it has lost contact with electable slaves. One of them may then have replaced
-        // it, so it does not count as master.
+        // A master refuses changes when it has lost contact with electable slaves. One of those slaves may have been
+        // elected in its place, so this broker is then not reported as master.
         !self.config.get().is_slave() && self.log.check_changes_allowed().is_ok()
     }
 

@@ -3,8 +3,8 @@
 //!
 //! The store is reopened after each round of patches, so that recovery sees the repaired records.
 //!
-//! A range is "undecided" until it is repaired or given up. Consumers skip the messages of a range that was given up.
-//! `LostEnd` is a damaged tail that recovery has truncated.
+//! A range is "undecided" until it is repaired or given up. Consumers skip the messages of a range that was given up. A
+//! range in the state `LostEnd` is a damaged tail that recovery has truncated.
 
 use std::cell::LazyCell;
 use std::ops::Range;
@@ -21,8 +21,8 @@ use super::{Opened, Opener};
 
 impl Opener<'_> {
     /// After a crash, recovery cannot always tell an interrupted write at the log's end from damage to acknowledged
-    /// records. If so, this fetches the records from the doubtful offset to the end of the file, if another member has
-    /// them. It does not wait for absent members, because any killed process can leave such a tail.
+    /// records. In that case, this function fetches the records from the doubtful offset to the end of the file, if
+    /// another member has them. It does not wait for absent members, because any killed process can leave such a tail.
     pub(super) fn patch_for_suspect_tail(&self, store: &Store) -> Option<Patch> {
         let DoubtfulEnd { at, epoch } = DoubtfulEnd::of(store, self.store_config.role)?;
         let log = store.log();
@@ -121,9 +121,11 @@ impl Opener<'_> {
         Ok(patches)
     }
 
-    /// Patches for the journal's gaps. A gap can lie in a range that recovery did not scan, or that was given up. If
-    /// only a record's consume queue entry is wrong, the patch is the local record itself. After it is written,
-    /// reopening the store rescans the log from there.
+    /// Fetches patches for the journal's gaps. A gap can lie outside the undecided ranges: in a part of the log that
+    /// recovery did not scan, or in a range that was given up.
+    ///
+    /// A record can also be intact, with only its consume queue entry wrong. The patch is then the local record itself,
+    /// because writing a patch makes the store rescan the log from that offset when it reopens.
     fn patches_for_journal(&self, opened: &Opened) -> Vec<Patch> {
         let mut members = LazyCell::new(|| self.repair_sources(&opened.store));
         let mut tail_sources = LazyCell::new(|| self.sources_for_lost_tail(&opened.store));

@@ -61,7 +61,8 @@ impl Opener<'_> {
         let gaps = opened.journal.gaps();
         let may_become_slave = config.is_slave() || config.store.enable_controller_mode;
         // While a damaged range awaits a copy, this broker must not be master: new messages would take the queue
-        // offsets of the missing ones. An error about gaps in the journal is more helpful, so it takes precedence.
+        // offsets of the missing ones. This check is skipped if the journal has gaps that no operator has accepted,
+        // because the error about those gaps, below, is more helpful.
         if let Some(damaged_range) = opened.damaged_ranges().first_unrepaired()
             && (gaps.is_empty() || journal.log().are_accepted(&gaps))
         {
@@ -141,8 +142,8 @@ impl Opener<'_> {
         let filters = RegisteredFilters::load(root, config, clock.now_ms(), stored_before)?;
         let log = StoreLog::new(store.clone(), clock.clone(), Exports::open(root)?, root)?;
         let journal = Journal::open(log, Tables::empty(filters.into()))?;
-        // A new store, or one from RocketMQ, has no journal. But if the JSON files were exported from a journal, there
-        // once was one, and its snapshot may have been in deleted log files. That counts as a gap.
+        // A new store, or one from RocketMQ, has no journal. But if the JSON files are exports, this store once had a
+        // journal. If its snapshot may have been in log files that are now deleted, record a gap.
         if !journal.is_source_of_tables() && journal.log().exports.are_all_exported()? {
             journal.record_gap_if_snapshot_deleted();
         }

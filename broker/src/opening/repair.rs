@@ -62,7 +62,7 @@ pub(crate) fn repair_in(
         Ok(vec![
             "The journal is whole, and nothing is lost. The broker can be started.".to_owned(),
         ])
-    // Not damage, but a record that only a later release can read. It must not be given up.
+    // This gap is not damage, but a record that only a later release can read. Its loss must not be accepted.
     } else if gap_from_later_release(&gaps).is_some() {
         Err(opener.gap_error(&opened))
     } else {

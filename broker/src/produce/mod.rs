@@ -85,7 +85,8 @@ impl Sends {
             self.append_all(messages, outcomes).await;
             return Skipped::new();
         }
-        // A half message counts as a new transaction only if it turns out not to be a duplicate.
+        // Note the index and topic of each half message. It is counted as a new transaction after the append, unless
+        // deduplication has skipped it.
         let mut windows_ms = Vec::with_capacity(messages.len());
         let mut half_messages = Vec::new();
         for (_, plan) in plans {
@@ -111,7 +112,7 @@ impl Sends {
             if rest.is_empty() {
                 return;
             }
-            // The connection wakes the dispatch and flush threads later.
+            // `append_untold` does not wake the dispatch and flush threads. The connection's task wakes them later.
             let Appended::Waiting(ticket) = self.store.log_store().append_untold(rest, outcomes)
             else {
                 return;

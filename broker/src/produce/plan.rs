@@ -34,8 +34,8 @@ use super::{Sends, topic_rules};
 
 /// The first client version whose `maxReconsumeTimes` header is honoured (V3_4_9).
 pub(crate) const RECONSUME_LIMIT_VERSION: i32 = 121;
-/// Bytes of a batch's shared properties that are exempt from the size limit, because client libraries add some
-/// properties automatically.
+/// A batch's *shared properties* are those in the request's header, which are stored with each of its messages. This
+/// many bytes of them are exempt from the size limit, because client libraries add some properties automatically.
 const EXEMPT_SHARED_BYTES: usize = 128;
 
 pub(crate) struct SendMessage<'c> {
@@ -381,8 +381,8 @@ impl Planner<'_> {
         }
         plan.waits_for_store = rewritten.waits;
         plan.ordered = rewritten.ordered;
-        // If a request message is sent to a retry topic, the sender is its consumer, and not the client that waits for
-        // the reply.
+        // A message with `REPLY_TO_CLIENT` expects no reply on this connection if it is sent to a retry topic. Its
+        // sender is then a consumer that failed on it, and not the client that waits for the reply.
         plan.expects_reply =
             rewritten.expects_reply && !plan.header.topic.starts_with(name::RETRY_PREFIX);
         plan.properties = rewritten.text;
@@ -408,7 +408,8 @@ impl Planner<'_> {
         delay_level: i32,
         scratch: &mut Vec<u8>,
     ) -> Result<(), Refusal> {
-        // Reserve disk space for moving the message out of expiring log files while it waits.
+        // Reserve disk space, because the message must be copied to the end of the log if its log file expires while it
+        // waits.
         self.sends.waiting.reserve_for_waiting();
         let cluster = (property::CLUSTER, self.sends.identity.cluster.as_str());
         let real_topic = plan.topic.clone();
@@ -438,7 +439,8 @@ impl Planner<'_> {
                 message_flag::with_transaction(plan.sys_flag, message_flag::TRANSACTION_NONE);
             return Ok(());
         }
-        // A delayed message. The level is ignored if the message is flagged as prepared or rolled back.
+        // A delayed message. Its delay level is ignored if `sys_flag` marks it as a prepared or rolled-back
+        // transaction.
         let transaction = message_flag::transaction(plan.sys_flag);
         let may_delay = matches!(
             transaction,
@@ -485,7 +487,8 @@ impl Planner<'_> {
         {
             return Ok(());
         }
-        // A new transactional message cannot be timed. A retry may merely carry the flag of its original.
+        // A new transactional message cannot be timed. A retry is not refused, because it may only have inherited the
+        // transaction flag from its original.
         if message_flag::transaction(plan.sys_flag) != message_flag::TRANSACTION_NONE
             && plan.header.reconsume_times.unwrap_or(0) == 0
         {

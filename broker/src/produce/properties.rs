@@ -56,7 +56,8 @@ pub(crate) fn rewrite(
         let name = &pair[..at];
         let value = &pair[at + 1..];
         if name.is_empty() || value.is_empty() {
-            // An empty property is dropped, but an empty request for a delivery time is refused.
+            // An empty property is dropped, unless it is one of `WISHES`, the properties that request a delivery time.
+            // If one of those is empty, the send is refused.
             if let Some(timer_name) = WISHES
                 .iter()
                 .find(|timer_name| timer_name.as_bytes() == name)

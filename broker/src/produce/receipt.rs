@@ -117,8 +117,9 @@ fn build_receipt(
 }
 
 impl Receipt {
-    /// Corrects the receipt of a send with duplicates. The outcomes already have the offsets of the first copies, but
-    /// lack their ids and queues. The first copies may lie in different queues, so `placements` lists each message.
+    /// Corrects the receipt of a send with duplicates, so that it names the *first copies*: the messages that were
+    /// stored earlier. The outcomes already have their offsets, but not their ids and queues. The first copies may lie
+    /// in different queues, so `placements` lists each message.
     #[cold]
     fn use_first_copies<'s>(
         &mut self,

@@ -79,7 +79,8 @@ pub(super) fn check_type(
     Err(Refusal::new(response::MESSAGE_ILLEGAL, why).with_kind(RefusalKind::WrongMessageType))
 }
 
-/// In ascending precedence: a message with the properties of several types has the highest of them.
+/// The types that a topic's `message.type` can require, in ascending precedence. A message with the properties of
+/// several types has the highest of them.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum MessageType {
     Normal,

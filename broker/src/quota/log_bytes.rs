@@ -29,8 +29,8 @@ impl Quotas {
         }
     }
 
-    /// Corrects the estimates of `measure_if_due`, which are wrong if the sizes of a topic's messages have changed.
-    /// Reads the disk.
+    /// Gives each meter a correction factor, by comparing the estimates of `measure_if_due` with a sample of the queue
+    /// files. The estimates are wrong if the sizes of a topic's messages have changed. Reads the disk.
     pub(crate) fn sample_log_sizes(&self) {
         let meters = self
             .meters

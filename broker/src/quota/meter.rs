@@ -44,7 +44,7 @@ struct Bucket {
     limited_requests: i64,
     dropped_oneway_sends: i64,
     last_limited: Option<Instant>,
-    /// Only for `log.bytes`, which ignores the balance.
+    /// Set only for the quota `log.bytes`, which compares the topic's size with `limit` and ignores `balance`.
     log_size: Option<LogSize>,
 }
 
@@ -229,8 +229,8 @@ impl Exceeded {
         self.wait.as_millis() + 1
     }
 
-    /// The refusal has the code `FLOW_CONTROL`, because RocketMQ's producers retry at once after `SYSTEM_ERROR`,
-    /// `SYSTEM_BUSY` or `SERVICE_NOT_AVAILABLE`.
+    /// The refusal has the code `FLOW_CONTROL`. After `SYSTEM_ERROR`, `SYSTEM_BUSY` or `SERVICE_NOT_AVAILABLE`,
+    /// RocketMQ's producers would retry at once.
     pub(crate) fn to_refusal(&self) -> Refusal {
         let meter = &self.meter;
         let outlook = match meter.key {

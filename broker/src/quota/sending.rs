@@ -13,7 +13,7 @@ use super::{Owner, QuotaKind, Quotas};
 /// Bytes of each message's properties that are not charged, because client libraries add some properties automatically.
 const FREE_PROPERTY_BYTES: usize = 512;
 
-/// The fixed fields of a record with IPv4 addresses.
+/// The size of a record's fixed fields, with IPv4 addresses.
 const RECORD_HEADER_BYTES: usize = 91;
 
 /// The quotas for the sends of one account to one topic.
@@ -56,7 +56,7 @@ impl SendQuotas {
                 QuotaKind::LogBytes => stored_bytes(header, body, count),
                 QuotaKind::SendRate | QuotaKind::ConsumeRate => count,
             };
-            // Sends reserve no tokens.
+            // A send has reserved no tokens, so there are none to refund.
             meter.settle(0, amount);
         }
     }

@@ -10,9 +10,7 @@ use super::flow::Flow;
 use super::{Slave, Slaves, State};
 
 const MAX_SLAVES: usize = 64;
-/// Maximum number of IP addresses with an `AddressHistory`. A reconnecting RocketMQ slave may have a log beyond
-/// `end_at_start`. That part could be messages that the master lost in a crash. The slave is accepted only if its
-/// history shows that the master has sent it that part since starting.
+/// Maximum number of IP addresses with an `AddressHistory`.
 const MAX_KNOWN_ADDRESSES: usize = 1024;
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -26,7 +24,9 @@ pub(crate) enum AddSlaveError {
 
 #[derive(Debug, Default)]
 pub(super) struct AddressHistory {
-    /// The offset up to which the log was sent to this address since this broker started.
+    /// The offset up to which the log was sent to this address since this broker started. A reconnecting RocketMQ slave
+    /// may have a log beyond `end_at_start`. That part could be messages that the master lost in a crash, so the slave
+    /// is accepted only if this offset covers it.
     sent: i64,
     refusal_logged_at: Option<Instant>,
 }

@@ -1,10 +1,10 @@
 //! Decides which slaves are in sync and how much of the log is confirmed. Uses no connection, disk or clock.
 //!
-//! A slave *counts* for confirmations from when it has nearly caught up until it has lagged for
-//! `haMaxTimeSlaveNotCatchup`. The log is confirmed up to the offset that all counting slaves have reached; this offset
-//! never decreases. A counting slave that has all confirmed messages is *in sync*. If no slave counts, the master is
-//! *alone*, and its whole log is confirmed. After a start ([`InSync::resume`]) the master first gives its slaves
-//! `haMaxTimeSlaveNotCatchup` to reconnect.
+//! A slave *counts* if confirmations wait for it. It starts to count when it has nearly caught up, and stops when it
+//! has lagged for `haMaxTimeSlaveNotCatchup`. The log is confirmed up to the offset that all counting slaves have
+//! reached; this offset never decreases. A counting slave that has all confirmed messages is *in sync*. If no slave
+//! counts, the master is *alone*, and its whole log is confirmed. After a start ([`InSync::resume`]) the master first
+//! gives its slaves `haMaxTimeSlaveNotCatchup` to reconnect.
 //!
 //! With fewer than `minInSyncReplicas` brokers, the master included, nothing more is confirmed.
 //!
@@ -24,8 +24,8 @@ use std::time::Duration;
 
 use minimq_store::Member;
 
-/// A slave starts to count when its lag is at most the maximum lag divided by this, plus the time of
-/// `UNAVOIDABLE_SYNCS`. The limit is low, because once a slave counts, confirmations stall until it has caught up.
+/// A slave starts to count when its lag is at most `max_lag / JOIN_LAG_DIVISOR + sync_time * UNAVOIDABLE_SYNCS`. The
+/// limit is low, because once a slave counts, confirmations stall until it has caught up.
 const JOIN_LAG_DIVISOR: u32 = 8;
 /// Under load, a new message waits for this many fsyncs on a slave: the one that is running, and then its own.
 const UNAVOIDABLE_SYNCS: u32 = 2;
@@ -63,7 +63,7 @@ pub(crate) struct InSync {
     is_connect_grace_over: bool,
     /// The members whose disks are slow, by `brokerId`.
     slow_broker_ids: Vec<i64>,
-    /// How long this master's own syncs take, if sends wait for them.
+    /// How long this master's own fsyncs take, if sends wait for them.
     sync_time: Duration,
     /// The last time at which too many slaves were lagging for the rest to satisfy `minInSyncReplicas`.
     last_common_stall: Option<Duration>,
@@ -102,8 +102,8 @@ struct SlaveProgress {
     /// caught up at the sampled time, and a new sample is taken.
     catch_up_target: (i64, Duration),
     keeps_up: bool,
-    /// Whether the slave belongs in the in-sync set: it keeps up and is fast or needed, or it stalls together with the
-    /// others.
+    /// Whether this master wants the slave in the in-sync set. Normally that needs a slave that keeps up and has a fast
+    /// disk. `choose_slaves` makes exceptions if there are too few such slaves.
     is_eligible: bool,
     is_leaving: bool,
 }
@@ -217,9 +217,9 @@ impl InSync {
         let desired = desired.filter(may_be_member);
         let mut desired: BTreeSet<i64> = desired.map(|slave| slave.member.broker_id).collect();
         let committed = self.committed.as_mut()?;
-        // A new master keeps the committed slaves until they have had time to connect, unless they are shutting down.
-        // It does not keep them if it needs all of them for `min_in_sync`. Sends would then wait for an absent slave,
-        // although another slave may be ready.
+        // A new master keeps the committed slaves in the set until they have had time to connect, unless they are
+        // shutting down. The exception is a set that reaches `min_in_sync` only with all its slaves. There, sends would
+        // wait for an absent slave, although another slave may be ready.
         if !self.is_connect_grace_over && committed.slaves.len() >= min_in_sync {
             let leaves = |id: &&i64| {
                 self.slaves
@@ -322,8 +322,8 @@ impl InSync {
         }
 
         // If all disks stall together, the slaves exceed the lag limit, and recover, at slightly different times. None
-        // should be removed for that. So record a common stall whenever too few slaves are within 80% of the limit, and
-        // keep responsive members in the set until `max_lag` after the stall.
+        // should be removed for that. So record a common stall whenever too few slaves are within `safe_lag`, and keep
+        // responsive members in the set until `max_lag` after the stall.
         let are_far_from_limit = |slave: &&SlaveProgress| lags_at_most(slave, safe_lag);
         if self.slaves.iter().filter(are_far_from_limit).count() + 1 < inputs.min_in_sync {
             self.last_common_stall = Some(inputs.time);

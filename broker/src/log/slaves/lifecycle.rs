@@ -17,7 +17,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 const STEP_DOWN_TIMEOUT: Duration = Duration::from_millis(200);
 
 impl Slaves {
-    /// `end` is where the log ends.
+    /// `end` is the end of this broker's log at the moment it becomes master.
     pub(crate) fn become_master(&self, role: BrokerRole, end: i64) {
         self.set_end_at_start(end);
         self.state.lock().gate.become_master(role);

@@ -1,9 +1,9 @@
 //! A master's view of its slaves. A slave is either a mini-MQ broker, identified by a `Member`, or a RocketMQ 4.9.8
 //! broker.
 //!
-//! `Slaves` has four jobs: `connections`, `sends`, `membership` and `lifecycle`. They share one lock, because an
-//! acknowledgement updates its slave, the in-sync set and the waiting sends together. The callbacks of sends run after
-//! that lock is released.
+//! `Slaves` has four jobs, each in its own module: `connections`, `sends`, `membership` and `lifecycle`. They share one
+//! lock, because an acknowledgement updates its slave, the in-sync set and the waiting sends together. The callbacks of
+//! sends run after that lock is released.
 
 mod connections;
 mod flow;
@@ -60,8 +60,8 @@ struct State {
     /// The in-sync set, and the limits that it puts on reads and writes.
     gate: ReplicationGate,
     waiting: WaitingSends,
-    /// When `expire` next looks for late sends. It stays set after those sends have finished, so that a stream of sends
-    /// wakes that task once for each timeout, and not once for each send.
+    /// When the task `expire` next looks for sends that have timed out. This stays set even if the waiting sends finish
+    /// earlier, so that a stream of sends wakes the task once per timeout, not once per send.
     next_expiry: Option<Instant>,
 }
 

@@ -7,8 +7,8 @@ use super::waiting::{FinishedSends, Waiter};
 use super::{Slaves, State};
 
 impl Slaves {
-    /// Whether a send that ends at `end` can wait for replication: either sends wait for the in-sync set, or a RocketMQ
-    /// 4.9.8 slave is less than `max_lag_bytes` behind.
+    /// Whether there is a slave to wait for, or none is needed, for a send that ends at `end`. A RocketMQ 4.9.8 slave
+    /// qualifies only if it is less than `max_lag_bytes` behind.
     pub(crate) fn can_replicate(&self, end: i64, max_lag_bytes: i64) -> bool {
         let state = self.state.lock();
         state.gate.decides_send_completion()

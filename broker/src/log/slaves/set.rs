@@ -20,8 +20,8 @@ use crate::config::{BrokerConfig, BrokerRole, WhenAlone};
 
 use super::in_sync::{InSync, SyncInputs, usable_lease};
 
-/// A longer time between two updates counts only as this long. Such a pause means that this process was stalled, and
-/// must not count as lag of its slaves.
+/// The most by which one update advances `running_time`. A longer pause between two updates means that this process was
+/// stalled, and must not count as lag of its slaves.
 const MAX_TIME_STEP: Duration = Duration::from_secs(1);
 
 /// Whether this master may have lost the end of its log in a power cut. It must then copy that end back from its slaves
@@ -140,7 +140,8 @@ impl ReplicationGate {
         }
     }
 
-    /// Hidden messages stay hidden until the new master confirms them.
+    /// Drops the in-sync set and the leases. The dispatch cap is kept, so unconfirmed messages stay hidden until the
+    /// new master confirms them.
     pub(crate) fn become_slave(&mut self) {
         self.role = None;
         self.confirmed_limit = None;
