@@ -163,8 +163,8 @@ fn execute(arguments: &Arguments, proxy: Option<StartProxy>) -> Result<(), Strin
     let started = Instant::now();
     let config = load_config(&arguments.options, StoreAccess::Read)?;
     if arguments.options.print || arguments.options.print_important {
-        // Some defaults depend on the broker's role. Printing does not open the store, which may have saved another
-        // role, so derive them from the configured role.
+        // Some defaults depend on the broker's role. The store may have saved another role than the configured one, but
+        // printing does not open the store. So derive them from the configured role.
         let keys = config.to_arc();
         Role::derive_defaults(&config, keys.fails_over_quickly_as(keys.store.broker_role));
     }
@@ -204,8 +204,8 @@ fn execute(arguments: &Arguments, proxy: Option<StartProxy>) -> Result<(), Strin
     if arguments.restore_archive {
         return restore(config);
     }
-    // Without a configuration file, settings that are changed at run time are saved in the store folder, so reload the
-    // configuration with write access to it. Skip the reload for a store of RocketMQ's DLedger mode, which is
+    // Without a configuration file, settings that are changed at run time are saved in the store folder. So reload the
+    // configuration with write access to that folder. Skip the reload for a store of RocketMQ's DLedger mode, which is
     // unsupported and must not be modified.
     let config = match arguments.options.config_file.is_none()
         && start_check::refuse_dledger(&config.get()).is_ok()
@@ -233,8 +233,8 @@ fn execute(arguments: &Arguments, proxy: Option<StartProxy>) -> Result<(), Strin
             None => (None, shutdown),
         };
         let mut port = serve(config, started, 0, &local, (&shutdown, &proxy_monitor)).await?;
-        // Without a shutdown, `serve` has returned because the broker asked for a restart, for example to truncate a
-        // slave's log.
+        // If no shutdown was requested, `serve` has returned because the broker asked for a restart, for example to
+        // truncate a slave's log.
         while !shutdown.is_requested() {
             let config = load_config(&arguments.options, StoreAccess::Read)?;
             port = serve(

@@ -86,20 +86,21 @@ pub(crate) struct Catalog {
 pub(crate) struct SyncState {
     /// The term in which this state was built. A new term starts the synchronization over.
     term: u64,
-    /// The number of updates handled. If it changes during a long poll, that poll's answer may be outdated, and is
-    /// discarded.
+    /// Counts the name servers' answers that were handled, and the changes of term. If it changes during a long poll,
+    /// that poll's answer may be outdated, and is discarded.
     update_count: u64,
-    /// Whether the next read may ask for changes only.
+    /// Whether the next read of the catalog may ask for only the changes, instead of all entries.
     can_read_incrementally: bool,
     /// The keys whose entries are to be applied.
     unapplied: BTreeSet<String>,
     /// Topics that exist at this set although their catalog entries do not list the set. The master will propose adding
     /// it.
     unplaced: BTreeSet<String>,
-    /// Whether `mqadmin` has fetched this broker's settings to create a catalog. The new catalog will list this set, so
-    /// an empty store is then no sign that the store was wiped.
+    /// Whether `mqadmin` has fetched this broker's settings to create a catalog. The new catalog will list this set. An
+    /// empty store at a listed set normally counts as wiped, but not in this case.
     is_joining: bool,
-    /// A value yet to be proposed for the set's `wiped` flag, which says that its store was replaced by an empty one.
+    /// A new value for the `wiped` flag in this set's catalog entry, until it is proposed. The flag says that the set's
+    /// store was replaced by an empty one.
     wiped: Option<bool>,
 }
 

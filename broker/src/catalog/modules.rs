@@ -149,7 +149,8 @@ impl Catalog {
             .collect()
     }
 
-    /// Asks one broker after another, without waiting for slow ones, and returns the first module with the right hash.
+    /// Asks the brokers for the module one after another, without waiting for slow ones. Returns the first answer that
+    /// has the right hash.
     async fn download(
         &self,
         version: &FilterVersion,

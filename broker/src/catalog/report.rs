@@ -41,8 +41,8 @@ impl Catalog {
     }
 
     pub(crate) fn report(&self) -> MembershipReport {
-        // Read this flag before the version, or the flag could be true with an outdated version. A slave relies on
-        // both: it counts as caught up once it has the version that a caught-up master has reported.
+        // Read this flag before the version. Otherwise the broker could catch up in between, and report itself as
+        // caught up with an outdated version. A slave would then count as caught up as soon as it has that version.
         let is_caught_up = self.log.catch_up.is_current();
         let pending = self.view.lock().pending.clone();
         let mut report = MembershipReport::default();

@@ -63,9 +63,9 @@ impl Catalog {
         self.change_authorized(requester, edit).await
     }
 
-    /// Schedules the catalog entries that must be applied again after a topic is deleted at this broker. The deletion
-    /// removes the topic's settings and the groups' consume modes for it. If the topic has been recreated in the
-    /// catalog, its settings and these modes must be restored from the catalog's entries.
+    /// Deleting a topic at this broker also removes its settings and the groups' consume modes for it. The catalog may
+    /// already hold a new topic of the same name, which needs them. So this schedules the entries of the topic and of
+    /// those groups to be applied again.
     pub(super) fn schedule_reapply_after_deletion(&self, sync: &mut SyncState, content: &Content) {
         let mut dependents = Vec::new();
         let mut may_delete = false;
@@ -132,8 +132,8 @@ impl Catalog {
         }
         let set = &self.identity.name;
         let queue_count = self.metadata.topics.queue_count(topic);
-        // The search below sees only messages that are readable in the consume queues. Refuse while some are appended
-        // but not readable yet.
+        // The search below sees only messages that are readable in the consume queues. So postpone the deletion while
+        // some are appended but not readable yet.
         let has_unreadable_messages = |id| {
             self.store.log_store().next_queue_offset(topic, id)
                 > self.store.reader().max_offset(topic, id)

@@ -30,7 +30,7 @@ const ROUTE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Catalog {
     /// Creates or updates topics at the broker sets `sets`, or at this set if `None`. A set that accepts no new topics
-    /// is skipped, and the returned string says so.
+    /// is skipped, and the returned remark says so.
     pub(crate) async fn set_topics(
         &self,
         topics: Vec<FullTopic>,
@@ -56,8 +56,8 @@ impl Catalog {
                 let catalog_entry = content.get::<TopicEntry>(&topic.topic_name)?;
                 let is_in_catalog = catalog_entry.is_some();
                 let name = &topic.topic_name;
-                // Start from the catalog's entry, or else from the local topic. If only another set has the topic,
-                // start from an empty entry. `None`: the topic is new.
+                // Start from the catalog's entry, or else from the local topic. If the topic was auto-created at
+                // another set, start from an empty entry. `existing` is `None` only for a new topic.
                 let existing = catalog_entry
                     .or_else(|| Some(self.entry_of_topic(&self.metadata.topics.entry(name)?)))
                     .or_else(|| {
@@ -180,8 +180,7 @@ impl Catalog {
                 .check_reserve_time(&config, &after)
                 .map_err(Refusal::error)?;
             // A shorter retention deletes messages, so it needs an extra right. The topic may exist only at other sets,
-            // so the old retention comes from the catalog entry. If this set's archive has recorded a longer retention,
-            // that one counts instead.
+            // so the old retention comes from the catalog entry. The recorded retention counts instead if it is longer.
             let old_hours = tables
                 .configured_retention_hours(&config, &before)
                 .max(tables.recorded_retention_hours(name));
@@ -210,8 +209,8 @@ impl Catalog {
     ) -> Result<Option<String>, Refusal> {
         let (name, placement) = (&requested.topic_name, Placement::of(requested));
         copy_topic_flags(entry, requested);
-        // `mqadmin`'s diagnosis reports a topic that was deleted at only some sets (`deleted_at`). After an update it
-        // should no longer do so.
+        // `deleted_at` lists the sets that have deleted the topic, and `mqadmin`'s diagnosis reports them as an
+        // incomplete deletion. An update shows that the topic is still wanted, so clear the list.
         entry.deleted_at.clear();
         if sets.is_none() {
             self.refuse_copied_zero_write_queues(entry, requested, content)?;
@@ -316,8 +315,8 @@ impl Catalog {
             requester.recheck_access()?;
             edits.is_urgent = true;
             if let Some(mut entry) = content.get::<TopicEntry>(name)? {
-                // `left` lists the sets that have lost their placement but keep the messages. `deleted_at` lists the
-                // sets that have deleted the topic.
+                // `left` lists the sets that have lost their placement but keep the messages. This set deletes the
+                // messages, so it no longer belongs there.
                 entry.left.remove(set);
                 if entry.sets.remove(set).is_some() {
                     cancel_resize(&mut entry, name)?;
@@ -343,7 +342,7 @@ impl Catalog {
             .delete_topic(name, || self.dismiss_consumers(name))
     }
 
-    /// Forgets which groups read a deleted topic at other sets, and ends the topic's long polls.
+    /// Ends the long polls of a deleted topic, and tells `new_sets` to forget which groups read it at other sets.
     pub(super) fn dismiss_consumers(&self, deleted_topic: &str) {
         let new_sets = &self.positions.new_sets;
         new_sets
@@ -403,7 +402,7 @@ fn extras_of(entry: &TopicEntry) -> TopicExtras {
 }
 
 /// Cancels any unfinished resize, before the placements change again. Fails if the resize has paused sends to the
-/// topic. Any other resize is only waiting to lower the read queue counts, and can be dropped.
+/// topic. A resize that has not paused them is only waiting to lower the read queue counts, and can be dropped.
 fn cancel_resize(entry: &mut TopicEntry, name: &str) -> Result<(), Refusal> {
     if entry.is_paused() {
         return Err(Refusal::error(format!(

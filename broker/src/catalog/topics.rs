@@ -63,7 +63,7 @@ impl Catalog {
         let mut topic = existing
             .clone()
             .unwrap_or_else(|| TopicConfig::new(name).into());
-        // Each step applies as much as it can. Their errors are returned only after the topic is written.
+        // The next two calls each apply as much as they can. Their errors are returned only after the topic is written.
         let placement_result =
             self.apply_placement(Arc::make_mut(&mut topic.base), placement, &entry);
         let attributes_result = self
@@ -95,7 +95,8 @@ impl Catalog {
         }
         topic.write_queue_nums = placement.write;
         topic.perm = placement.perm;
-        // Check for unread messages, unless the operator has given up these messages by retiring the set.
+        // Check that the queues to be removed have no unread messages. A retired set skips this, because the operator
+        // has given up its messages.
         let reduction_check = match self.is_retired() {
             true => Ok(()),
             false => self
@@ -238,8 +239,8 @@ impl Catalog {
         }
         copy_topic_flags(&mut entry, topic);
         let mut placement = Placement::of(topic);
-        // While its tombstone is pending, a topic has had its permissions removed. Export it as readable and writable,
-        // so that the topic is kept and usable again after this set joins a catalog.
+        // A topic whose tombstone is pending has been closed: its permissions are removed. Export it as readable and
+        // writable, so that `mqadmin cluster join` keeps the topic and makes it usable again.
         if self.why_pending(&Kind::Mark.key(name)).is_some() {
             placement.perm = perm::READ | perm::WRITE;
         }

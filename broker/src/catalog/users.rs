@@ -8,9 +8,9 @@
 //! - `run_user_sync`: from a master's own state to the catalog.
 //! - `poll_users_without_master`: from the catalog to a slave that has no master.
 //!
-//! *Signers* are the accounts with which a set's brokers sign their own requests. Changing such an account through
-//! another set would stop this set's replication. So the catalog lists each set's signers, and every master can protect
-//! them.
+//! *Signers* are the accounts with which a set's brokers sign their own requests. If a request to another set changed
+//! such an account, this set's replication would stop. So the catalog lists each set's signers, and every master can
+//! protect them.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -102,9 +102,9 @@ impl Catalog {
                 })
             })
             .await?;
-        // The catalog has the change, but this broker may have failed to apply it. Such a failure is recorded under the
-        // user key with an empty name. Check it even if `edit` changed nothing, so that repeating the request does not
-        // report success.
+        // The catalog has the change, but this broker may have failed to apply it. Such a failure is recorded as a
+        // pending `Kind::User` entry with an empty name. Check for it even if `edit` changed nothing, so that repeating
+        // the request does not report success.
         self.why_pending(&Kind::User.key(""))
             .map_or(Ok(outcome), |why| Err(self.not_applied_error(&why)))
     }
@@ -167,8 +167,8 @@ impl Catalog {
         }
     }
 
-    /// A slave normally gets its users from its master. Without one it still serves reads, so it polls the name servers
-    /// for changes of users. Returns when this broker is a master.
+    /// A slave normally gets its users from its master. Without a master it still serves reads and checks access, so it
+    /// polls the name servers for changes of users. Returns when this broker is a master.
     pub(super) async fn poll_users_without_master(&self) {
         let Some(local_users) = &self.replication.users else {
             return;
@@ -236,7 +236,8 @@ fn edit_users<T>(
     after.take_edited_passwords(&active_users, catalog);
     let outcome = edit(&mut after)?;
     after.add_edits(&before, catalog, edits)?;
-    // When providing the first users, fail if the catalog has changed at all meanwhile. So only one set provides them.
+    // If these are the catalog's first users, treat any concurrent change of the catalog as a conflict. That way only
+    // one set provides the first users.
     edits.needs_same_revision = is_first;
     Ok(outcome)
 }

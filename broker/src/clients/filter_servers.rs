@@ -58,7 +58,8 @@ impl FilterServerRegistry {
         refused.map(|entry| entry.connection.clone()).collect()
     }
 
-    /// Avoids the runners that failed recently. The same `affinity` picks the same runner as long as none fails.
+    /// Picks the first runner from position `affinity` on, avoiding those that failed recently. So the same `affinity`
+    /// picks the same runner as long as none fails.
     pub(crate) fn pick_runner(&self, affinity: usize) -> Option<Connection> {
         let entries = self.entries.lock();
         let (before, from) = entries.split_at(affinity.checked_rem(entries.len())?);
@@ -99,7 +100,7 @@ impl FilterServerRegistry {
         }
     }
 
-    /// Forgets that servers have compiled any module outside `hashes`, since they may evict such modules from their
+    /// Keeps only `hashes` in each server's `processed_modules`, because the servers may evict other modules from their
     /// caches.
     pub(crate) fn retain_modules(&self, hashes: &[String]) {
         for entry in self.entries.lock().iter_mut() {

@@ -20,8 +20,8 @@ pub(crate) struct Admission(Option<Arc<Charge>>);
 #[derive(Default)]
 pub(crate) struct PendingRequests {
     bytes: ByteCount,
-    /// The bytes charged for each selector, keyed by its memory address. Requests with the same expression share one
-    /// selector, which is charged once.
+    /// The bytes charged for each selector (a compiled SQL filter), keyed by the selector's memory address. Requests
+    /// with the same expression share one selector, which is charged once.
     selectors: Mutex<HashMap<usize, Weak<Charge>>>,
 }
 

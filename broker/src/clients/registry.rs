@@ -85,7 +85,8 @@ impl Member {
         self.address != self.connection.peer()
     }
 
-    /// A client that uses several proxies has one entry for each proxy. Only the newest is kept.
+    /// Removes duplicates. A client that uses several proxies is a member once for each proxy, and only the entry with
+    /// the latest heartbeat is kept.
     pub(crate) fn deduplicated(mut members: Vec<Self>) -> Vec<Self> {
         members.sort_by(|a, b| (&a.client_id, b.seen_ms).cmp(&(&b.client_id, a.seen_ms)));
         members.dedup_by(|a, b| {
@@ -162,8 +163,8 @@ struct Requester {
 pub struct Changed {
     /// Members or topics have changed, so the group must be notified.
     pub membership: bool,
-    /// The member is new or has changed its subscriptions, and they differ from those of another member. Only one other
-    /// member is compared, so this can miss a difference in a group that was already inconsistent.
+    /// The member is new or has changed its subscriptions, and they differ from another member's. Only one other member
+    /// is compared, so this can miss a difference in a group that was already inconsistent.
     pub mixed: bool,
     /// The group already has a member with the same client id at another IP address.
     pub duplicate_id: bool,
@@ -202,7 +203,7 @@ impl ClientRegistry {
             .filter(is_new)
             .map(|group| member_bytes(group))
             .sum();
-        // Only a higher `sub_version` replaces a subscription.
+        // A known subscription is replaced only by one with a higher `sub_version`, so any other adds no memory.
         for consumer in &data.consumer_data_set {
             let group = tables.consumers.get(&consumer.group_name);
             let listed = group.and_then(|group| group.topic_list_charges.get(&connection));
@@ -482,9 +483,10 @@ impl ClientRegistry {
     /// Records where to deliver the replies to a client's request-reply messages. A connection has at most one client
     /// id.
     ///
-    /// The broker may not have noticed that a client's old connection is dead, so a new connection takes over. It must
-    /// have the same account, and must have sent a heartbeat with the client id. The id in a request is not enough,
-    /// because a responder that forwards the request names the same id.
+    /// The broker may not have noticed that a client's old connection is dead, so a new connection may take over the
+    /// client id. The new connection must have the same account, and must have sent a heartbeat with that id. The id in
+    /// a request is not enough: a consumer that forwards the request sends the same id, and would divert the replies to
+    /// itself.
     pub(crate) fn register_requester(
         &self,
         client_id: &str,

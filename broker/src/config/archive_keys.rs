@@ -66,8 +66,8 @@ impl BrokerConfig {
         )
     }
 
-    /// Validates a retention time for a broker without an archive. The time cannot exceed `fileReservedTime` there.
-    /// `what` names the setting in the error.
+    /// Refuses a retention time above `fileReservedTime`, which a broker without an archive cannot provide. `what`
+    /// names the setting in the error.
     pub(crate) fn check_retention_without_archive(
         &self,
         what: &str,

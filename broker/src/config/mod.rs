@@ -165,7 +165,7 @@ pub(crate) enum WhenAlone {
     /// With `SLAVE_NOT_AVAILABLE`, because the operator has explicitly asked for synchronous replication.
     #[default]
     ReportsNoSlave,
-    /// With success. A failover cannot lose these messages, because the name servers elect only members that are in
+    /// With success. A failover cannot lose these messages, because the name servers never elect a slave that is out of
     /// sync.
     Succeeds,
 }
@@ -197,7 +197,7 @@ impl BrokerConfig {
             && role == BrokerRole::SyncMaster
     }
 
-    /// Whether this is a master that gets the end of its log back from its slaves after a power cut.
+    /// Whether this master, if it loses the end of its log in a power cut, copies that part back from its slaves.
     pub(crate) fn restores_from_slaves(&self) -> bool {
         let keys = &self.store;
         !keys.enable_controller_mode && keys.broker_role == BrokerRole::SyncMaster
@@ -325,8 +325,8 @@ impl BrokerConfig {
                 ));
             }
         }
-        // Checked only on slaves, which need the credentials. A master must still start with just one of the two keys,
-        // which it may inherit from the machine's environment.
+        // Only a slave is checked, because it needs these credentials for its master. A master may inherit just one of
+        // the two keys from the machine's environment, and must still start.
         if self.is_slave() && self.access_key.is_some() != self.secret_key.is_some() {
             return Err("accessKey and secretKey belong together: set both, or neither".to_owned());
         }

@@ -29,12 +29,13 @@ pub enum Program {
     Node,
 }
 
-/// A later layer overrides an earlier one.
+/// The source of an assignment. A later layer overrides an earlier one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Layer {
     Preset,
-    /// The altered keys in the store, when `mqbroker` runs with `-c`. They are left over from a run without `-c`. With
-    /// `-c`, changes are saved in the configuration file, so the file is newer and overrides them.
+    /// The altered keys in the store, when `mqbroker` runs with `-c`. Such a broker saves run-time changes in its
+    /// configuration file. The keys in the store are therefore left over from an earlier run without `-c`, and the file
+    /// overrides them.
     FormerlyAltered,
     File,
     Altered,
@@ -182,8 +183,8 @@ impl BrokerSources<'_> {
             .collect())
     }
 
-    /// Whether releases up to 0.1.5 also apply this assignment. Any other assignment may have been present, without
-    /// effect, for years.
+    /// Whether releases up to 0.1.5 also apply this assignment. If they do not, it may be a forgotten value that has
+    /// never had an effect.
     fn is_read_by_all_releases(&self, Assignment { layer, setting }: &Assignment) -> bool {
         match layer {
             Layer::Preset | Layer::CommandLine | Layer::Fixed => true,
@@ -214,15 +215,15 @@ impl BrokerSources<'_> {
     ) -> Option<&'static str> {
         let RawSetting { key, value, .. } = &assignment.setting;
         let is_altered = matches!(assignment.layer, Layer::Altered | Layer::FormerlyAltered);
-        // Never take these two keys from the store's file. A run-time `listenPort` is only the advertised port, such as
-        // a container's mapped port, and not the port to bind.
+        // Ignore these two keys if they are altered. The store's path cannot come from the store itself. An altered
+        // `listenPort` is only the advertised port, such as a container's mapped port, and not the port to bind.
         if is_altered && ["listenPort", "storePathRootDir"].contains(&key.as_str()) {
             return Some("it has no effect in this file: give it at the start, or remove the line");
         }
         if self.is_read_by_all_releases(assignment) {
             // The upgrade does not affect this assignment, so it applies. The exception is an altered value that is
-            // already listed as ignored. That happens if `minimq`, whose earlier releases ignore altered keys, has
-            // listed the value before `minimq node` took over the store.
+            // already listed as ignored. That happens if the store was upgraded under `minimq`, which listed the value,
+            // and is now run by `minimq node`.
             return (is_altered && ignored.contains(key, value)).then_some(upgrade::REASON);
         }
         if let Some(objection) = (self.objection)(key, value) {

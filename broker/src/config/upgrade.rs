@@ -1,6 +1,6 @@
 //! Keeps an upgrade from activating dangerous configuration values. Releases up to 0.1.5 ignore some configuration
-//! sources, so these may hold forgotten values. Such a value, for example a shorter retention time, could lose messages
-//! once it takes effect. The code that loads the configuration therefore uses `IgnoredKeys` like this:
+//! sources, so those sources may hold forgotten values. Such a value, for example a shorter retention time, could lose
+//! messages once it takes effect. The code that loads the configuration therefore uses `IgnoredKeys` like this:
 //!
 //! 1. `open` reads the store's list of ignored values. A used store without that file comes from an earlier release
 //!    (`is_upgrade`).

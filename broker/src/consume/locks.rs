@@ -18,7 +18,7 @@ use crate::state::{Change, QueueLocks};
 /// below `maxQueueLocks / UNKNOWN_QUEUE_DIVISOR`.
 const UNKNOWN_QUEUE_DIVISOR: usize = 100;
 
-/// When a client gets a lock that another client holds.
+/// When a client may take over a lock that another client holds.
 pub(crate) enum Takeover {
     AfterExpiry,
     /// After expiry, or as soon as the holder's client id is not in `members`. The holder may have lost only its
@@ -77,13 +77,14 @@ impl Locking {
         let granted: Vec<_> = granted.map(|(queue, _)| queue).collect();
         if let Some(refusal) = refusal {
             tracing::warn!(group, "a queue is not locked: {}", refusal.remark);
-            // Refuse only if nothing is granted, because a refused client gives up the queues that it holds.
+            // Refuse only if nothing is granted, because a refusal makes the client give up even the queues that it
+            // holds.
             if granted.is_empty() {
                 return Err(refusal);
             }
         }
-        // Wait for all lock records: a renewed lock may have been granted a moment ago, by a request that is not
-        // durable yet.
+        // The response waits for all lock records, not only this request's. A renewed lock may have been granted a
+        // moment ago, and its record may not be durable yet.
         Ok((durability.for_change_ending_at(writer.locks_end()), granted))
     }
 

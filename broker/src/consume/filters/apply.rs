@@ -90,7 +90,7 @@ impl Filters {
         self.missing.affects_group(group) || self.deployed.has_attachment_for(group)
     }
 
-    /// Like `applies_to_group`, for the messages that are stored in one topic.
+    /// Like `applies_to_group`, but only for the messages that are stored in `topic`.
     pub(crate) fn applies_to_topic(&self, group: &str, topic: &str) -> bool {
         let is_filtered = || {
             topic.starts_with(name::RETRY_PREFIX) || self.deployed.attached(group, topic).is_some()
@@ -143,7 +143,7 @@ impl Filters {
                 Some(error) if verdicts.is_empty() => return Err(error),
                 // Return the verdicts so far. The next request begins with the failed message, and gets the error.
                 Some(_) => break,
-                // The attachment has changed or has just become ready, so try again.
+                // No verdict and no error: the attachment has changed or has just become ready, so try again.
                 None if verdicts.is_empty() => {}
                 None => deadline = deadline.min(started + FILL_TIMEOUT),
             }
@@ -205,8 +205,8 @@ impl Filters {
             .await
     }
 
-    /// Calls a filter server once, and adds its verdicts. Adds none if it had to wait for the attachment to become
-    /// ready, or the attachment has changed meanwhile. The caller then tries again.
+    /// Calls a filter server once, and appends its verdicts to `verdicts`. Appends none if the attachment was not ready
+    /// at first, or has changed during the call. The caller then tries again.
     async fn evaluate(
         &self,
         attached: &ActiveAttachment,
@@ -417,8 +417,8 @@ impl Filters {
             .or_else(|| self.missing_server_problem())
     }
 
-    /// One warning for each filter expression that does not fit most of the messages it evaluates, for example because
-    /// they lack one of its fields.
+    /// One warning for each filter expression that does not fit most of its messages, for example because they lack a
+    /// field that it reads.
     pub(crate) fn mismatch_warnings(&self) -> Vec<String> {
         // A slave evaluates no messages, so mismatch counts from its time as master would never be cleared.
         if self.config.get().is_slave() {

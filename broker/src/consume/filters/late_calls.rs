@@ -17,7 +17,7 @@ const VERDICT_LIFETIME: Duration = Duration::from_secs(60);
 /// How long a failed call is kept. Short, because the filter server may soon be back.
 const ERROR_LIFETIME: Duration = Duration::from_secs(1);
 
-/// The outcome of a call, with the error policy already applied to the filter's failures.
+/// The outcome of a call, after the attachment's error policy has dealt with any message on which the filter failed.
 #[derive(Clone)]
 pub(super) struct CallOutcome {
     /// Whether to deliver each message, for a prefix of the batch.
@@ -31,7 +31,7 @@ type Call = BoxFuture<'static, CallOutcome>;
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 struct RecordId {
     physical_offset: i64,
-    /// After a failover, another message may have the same offset.
+    /// The store time tells messages apart: after a failover, another message may have the same offset.
     stored_ms: i64,
 }
 

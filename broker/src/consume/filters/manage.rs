@@ -20,7 +20,7 @@ const MIB: i64 = 1 << 20;
 /// Maximum size of a module as uploaded. With its request header it must fit into a frame.
 const MAX_MODULE_BYTES: i64 = 8 * MIB;
 const MAX_ATTACHMENTS: usize = 1_000;
-/// Bytes of the names and values of an attachment's parameters.
+/// Maximum total size of the names and values of an attachment's parameters.
 const MAX_PARAMETER_BYTES: usize = 4 << 10;
 
 pub(crate) enum DeploymentPlan {
@@ -70,7 +70,8 @@ impl Filters {
         self.deployed.version(name, version).ok_or_else(missing)
     }
 
-    /// Refuses a version that is invalid, conflicts with the stored ones (`all`), or does not fit.
+    /// Plans how to store `new`. Refuses it if it is invalid, conflicts with the stored versions (`all`), or exceeds
+    /// the limits.
     pub(crate) fn plan_deployment(
         &self,
         new: &FilterVersion,

@@ -1,4 +1,5 @@
-//! Tracks the attachments that other broker sets have and this one lacks, because it was down or has joined later.
+//! Tracks the attachments that other broker sets have and this one lacks, because this set was down at the attach, or
+//! was added later.
 //!
 //! To avoid delivering unfiltered messages, this broker gives the group nothing from that topic until an operator
 //! repeats the attach or detach. It cannot just copy the attachment: the other set may instead have missed a detach,
@@ -36,7 +37,7 @@ impl MissingAttachments {
         self.has_any.store(!by_set.is_empty(), Ordering::SeqCst);
     }
 
-    /// Called when the catalog manages the attachments, so that sets need not be compared.
+    /// Called once the catalog manages the attachments, because sets then need not be compared.
     pub(crate) fn forget_all(&self) {
         self.change(BySet::clear);
         self.sets_with_hidden_attachments.write().clear();
@@ -121,8 +122,9 @@ impl Filters {
                 .is_none()
         });
         let shared_count = visible_count - attachments.len();
-        // Hidden attachments can only be counted. Each local attachment that matches no visible one may match a hidden
-        // one. If fewer such local attachments exist than hidden ones, a hidden one is missing here.
+        // Of the other set's hidden attachments, only the number is known. Any local attachment that is not among its
+        // visible ones could be one of them. If there are too few such local attachments, a hidden one must be missing
+        // here.
         let lacks_hidden = self
             .deployed
             .all_attached()

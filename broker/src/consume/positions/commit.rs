@@ -15,13 +15,13 @@ use crate::state::{Change, MAX_QUEUES, offset_changes, warn_if_moved_back};
 
 use super::Positions;
 
-/// Offsets of groups, topics or queues that this broker does not have are accepted only up to `maxOffsets` divided by
-/// this number.
+/// Offsets of groups, topics or queues that this broker does not have are accepted only while the number of all offsets
+/// is below `maxOffsets` divided by this number.
 const UNKNOWN_OFFSET_DIVISOR: usize = 10;
 
 impl Positions {
-    /// A one-way commit is buffered. Any other is journaled at once, and its answer must wait until the returned change
-    /// is durable.
+    /// Buffers a commit that expects no answer (`Unconfirmed`). Any other commit is journaled at once, and its answer
+    /// must wait until the returned change is durable.
     pub(crate) fn commit(
         &self,
         header: &UpdateConsumerOffsetRequest<'_>,
@@ -169,8 +169,9 @@ impl Positions {
     }
 
     /// On a slave: whether the group's replicated offset lies beyond the end of the queue, and so is invalid.
-    /// Replication lag cannot cause that, since an offset arrives in the same log as the messages, after them. That
-    /// does not hold for offsets from files, or from a master without a journal, so for them the result is `false`.
+    /// Replication lag cannot cause that, since the journal's record of an offset follows the messages in the log.
+    /// Offsets from files, or from a master without a journal, can arrive before their messages, so for them the result
+    /// is `false`.
     pub(crate) fn is_stored_beyond_end(&self, group: &str, topic: &str, queue_id: i32) -> bool {
         let stored = self.offsets.get(group, topic, queue_id);
         let end = self.store.log_store().next_queue_offset(topic, queue_id);
@@ -183,7 +184,7 @@ impl Positions {
     /// These commits are kept apart from the replicated table. `with_slave_commits` discards them once the log's end
     /// has moved, since replication has then resumed.
     pub(super) fn commit_on_slave(&self, group: &str, topic: &str, queue_id: i32, offset: i64) {
-        // The consumer may have read messages of the master that this slave lacks.
+        // Cap the offset, because the consumer may have read messages at the master that this slave lacks.
         let offset = offset.min(self.store.reader().max_offset(topic, queue_id).get());
         if !self.is_master_away()
             || offset < 0
@@ -227,7 +228,7 @@ impl Positions {
         for (group, topic, queues) in slave_commits.iter() {
             for (&queue_id, &offset) in queues {
                 if self.offsets.get(group, topic, queue_id) < Some(offset) {
-                    // `check_commit` logs a refusal.
+                    // The error can be ignored here, because `check_commit` has logged it.
                     let _ = self.commit_offset(group, topic, queue_id, offset);
                 }
             }

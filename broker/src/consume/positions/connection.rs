@@ -13,18 +13,22 @@ const MAX_QUEUES_REMEMBERED: usize = 1 << 16;
 /// The state of one group's reads of one queue on a connection.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct QueueRead {
-    /// The queue's history when the consumer last got or sent a valid offset.
+    /// The queue's `History` when the consumer last got or sent a valid offset. It shows whether the queue has forked
+    /// since.
     pub(super) history: Option<History>,
     pub(super) has_pulled: bool,
     /// The broker's last redirection of this consumer to another offset.
     pub(super) jump: Option<Jump>,
-    /// The consumer has asked for the group's offset, and there was none.
+    /// The consumer has asked for the group's offset, and the group had none in this topic. Its next pull or commit
+    /// shows where the group starts.
     pub(super) awaits_start: bool,
-    /// The consumer has followed a seek, but the end of the seek could not be written to the journal.
+    /// The consumer has followed a seek, but the broker has failed to record that in the journal. The next pull tries
+    /// again.
     pub(super) has_unrecorded_arrival: bool,
 }
 
-/// What a client has asked about a queue. These requests name no group.
+/// What a client has asked about a queue's offsets. These requests name no group, so they are kept apart from
+/// `QueueRead`.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Lookups {
     /// The queue's history at the time of the answers.

@@ -1,5 +1,5 @@
-//! Tracks dropped topics, in which a group's lag raises no alarm. A group that now broadcasts has dropped its topics
-//! too.
+//! Tracks the topics that each group has dropped, so that its lag in them raises no alarm. A group that now broadcasts
+//! has dropped its topics too.
 //!
 //! Subscriptions are known only while members are connected, so dropped topics are also recorded in the journal. A
 //! record holds the sum of the group's offsets in the topic, as a fingerprint. If the group consumes the topic again,
@@ -15,7 +15,8 @@ use crate::state::{Change, DroppedTopic, QueueOffsets};
 use super::Positions;
 
 impl Positions {
-    /// Whether the group's current members, or else its last members, subscribe only to other topics or broadcast.
+    /// Whether the group has dropped the topic. Its connected members decide that. If it has none, the journal's record
+    /// does.
     pub(crate) fn has_unsubscribed(&self, group: &str, topic: &str) -> bool {
         if let Some(subscribes) = self.clients.commits_in(group, topic) {
             return !subscribes;
