@@ -86,7 +86,7 @@ impl DispatchListener for ArrivalListener {
                 wakeups.receive_topics.insert(message.topic.into());
             }
         }
-        // SQL filters are evaluated later, off the dispatching thread.
+        // Collect the long polls whose tags match. SQL filters are evaluated later, off the dispatching thread.
         if broker.held.is_empty() {
             return;
         }

@@ -22,8 +22,8 @@ use super::rounds::{Job, ROUND_INTERVAL};
 use super::{Archiver, write_edits};
 
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
-/// The grace period's progress is saved in this many steps. Each rewrites the topic's manifest, and a restart loses at
-/// most one step.
+/// The grace period's progress is saved in this many increments. Each rewrites the topic's manifest, and a restart
+/// loses at most one increment.
 const GRACE_STEPS: u32 = 24;
 
 impl Archiver {
@@ -63,7 +63,7 @@ impl Archiver {
     }
 
     /// Raises a topic's low watermark, retires the segments that are purged or past their grace period, and saves the
-    /// manifest. A failure of the first step is returned only after the others have run.
+    /// manifest. If raising the watermark fails, the rest is still done.
     async fn expire_topic(self: &Arc<Self>, topic: &str) -> Result<(), Refusal> {
         let mut manifests = self.manifests.lock().await;
         let is_in_use = self.is_in_use(topic);
@@ -106,7 +106,7 @@ impl Archiver {
                 .is_ok()
         });
         let elapsed = cached.grace_counted_at.elapsed();
-        // Once per step, add the elapsed time, and start the period of newly expired segments.
+        // At intervals of `grace / GRACE_STEPS`, add the elapsed time, and start the period of newly expired segments.
         if expired_for.is_empty() || elapsed >= grace / GRACE_STEPS {
             cached.grace_counted_at = Instant::now();
             expired_for.values_mut().for_each(|time| *time += elapsed);
@@ -138,7 +138,7 @@ impl Archiver {
     }
 
     /// Initializes the purge watermark of each newly archived topic to its current low watermark. Messages that expire
-    /// later lie above it, and so are recoverable.
+    /// later lie above the purge watermark, and so are recoverable.
     pub(super) fn init_purge_watermarks(&self) -> Result<(), Refusal> {
         let mut writer = self.log.writer()?;
         for topic in self.topics_without_purge_watermark() {

@@ -18,8 +18,8 @@ use crate::state::{ArchiveEdit, ChangeCursor, archive_retention_hours, topic_ret
 use super::losses::{count_offsets, loss_edits};
 use super::{Archiver, write_edits};
 
-/// The delay after a backlog scan is this multiple of the scan's duration, which bounds the share of time spent
-/// scanning even with thousands of topics.
+/// The delay after a backlog scan is the scan's duration times this factor. That bounds the share of time spent
+/// scanning, even with thousands of topics.
 const SCAN_DELAY_FACTOR: u32 = 50;
 const MAX_SCAN_DELAY: Duration = Duration::from_secs(2);
 
@@ -33,9 +33,9 @@ pub(crate) struct RetentionHold {
     next_scan: Instant,
     /// The commit log is retained from this offset on: 0 retains everything, and `i64::MAX` nothing.
     retain_from: i64,
-    /// `(new retain_from, log end when it was computed)`. The new value relies on the journal records that list new
-    /// segments. A crash could still lose those records, so the value applies only once the log is durable up to that
-    /// end.
+    /// A higher value for `retain_from`, and the end of the log when it was computed. That value relies on the journal
+    /// records that list new segments. A crash could still lose those records, so the value applies only once the log
+    /// is durable up to that end.
     pending_raise: Option<(i64, i64)>,
     /// For a store restored from a backup: the end of its log at startup. Cleared once the journal has recorded the
     /// restore.
@@ -229,10 +229,9 @@ impl Archiver {
     fn hours_to_record(&self, topic: &str) -> Option<i64> {
         let tables = self.log.tables();
         let recorded = tables.recorded_retention_hours(topic);
-        // A topic needs the archive if its retention exceeds this broker's log retention, and then its retention is
-        // recorded. For any other topic, the value would be 0. But 0 erases the recorded time, which a future master
-        // with a shorter log retention still needs. So record 0 only if the topic's own `reserve.time` attribute is at
-        // least the recorded time.
+        // Record the topic's retention if it exceeds this broker's log retention. Otherwise this broker does not need
+        // the archive, but a future master with a shorter log retention may, and 0 would erase the time that it must
+        // honour. So record 0 only if the topic's own `reserve.time` attribute is at least the recorded time.
         let attribute_covers_recorded =
             topic_retention_hours(&tables.topics.entry(topic)?) >= Some(recorded);
         self.long_retention_hours(topic)

@@ -38,8 +38,9 @@ pub(super) fn lost_among(losses: &Losses, queues: &[(i32, Range<i64>)]) -> Vec<Q
 /// The offsets that are recorded as lost, but whose messages are in the segment `found`.
 ///
 /// A segment may itself lack some offsets of its range, so covering a lost offset does not prove that it has the
-/// message. The message count decides. For example, if a segment covers 0..100, of which 10 are recorded as lost, and
-/// has only 90 messages, it has none of the lost ones.
+/// message. The lost offsets count as regained only if the segment has more messages than its other offsets account
+/// for. For example, if a segment covers 0..100, of which 10 are recorded as lost, and has only 90 messages, it has
+/// none of the lost ones.
 pub(super) fn regained_by(losses: &Losses, found: &Description) -> Vec<QueueRange> {
     let not_lost = found
         .queues
@@ -122,8 +123,8 @@ impl Archiver {
         Ok(())
     }
 
-    /// A queue's first archived offset according to the manifest. If the manifest does not list the queue, there are
-    /// two possibilities:
+    /// A queue's first archived offset according to the manifest. If the manifest does not list the queue, one of these
+    /// is true:
     ///
     /// - None of the messages that have left the local log were archived. The queue starts with its local messages.
     /// - Some of those messages were archived after the manifest was written. Unless that can be ruled out, the result
@@ -194,7 +195,7 @@ impl Archiver {
             )
             .await?;
         // Messages in holes are new losses. The gaps that readers already skip may be unlocated losses, which
-        // `entry.lost` includes. So of the messages in those gaps, count only the excess over the unlocated losses.
+        // `entry.lost` already counts. So add only those skipped messages that exceed the number of unlocated losses.
         let total = entry.lost + tally.in_holes + (tally.skipped - entry.unlocated_losses()).max(0);
         let edits = loss_edits(&tally.ranges, entry.skipped_to.max(tally.log_end), total);
         // Write the edits only if the topic still exists and its segments are unchanged.

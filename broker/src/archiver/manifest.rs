@@ -175,8 +175,8 @@ impl Archiver {
         let gone = ends
             .filter(|end| *end <= first_listed)
             .fold(manifest.gone_below, i64::max);
-        // Cap it at that first segment: the old value may come from a previous owner of the archive, whose log went
-        // further.
+        // Cap `gone_below` at the first listed segment: its old value may come from a previous owner of the archive,
+        // whose log went further.
         manifest.gone_below = gone.max(manifest.purged.below).min(first_listed);
         // Record the first and the last unexpired segment. A lost segment normally shows as a gap between its
         // neighbours, but these two lack a neighbour on one side.

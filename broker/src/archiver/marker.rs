@@ -100,7 +100,8 @@ impl Archiver {
         self.log.refuse_while_fenced()?;
         let marker = self.read_marker().await?;
         // A restore is marked by a flag file, which is removed once the journal records the restore. Check the file
-        // before the journal. In the other order, the mark could move between the two checks, and both would miss it.
+        // before the journal. In the other order, the record could be written and the file removed between the two
+        // checks, and both would miss the restore.
         let has_restored_file = !self.config.get().is_slave() && self.restored_file().exists();
         let owner = self.archived.owner();
         let why = match (owner, marker) {
@@ -180,7 +181,7 @@ impl Archiver {
         durability.wait(&self.log, self.log.end()).await
     }
 
-    /// The file that `mqadmin restore` leaves in a store.
+    /// The flag file that `mqadmin restore` leaves in a store.
     pub(super) fn restored_file(&self) -> PathBuf {
         self.config.get().store.store_path_root_dir.join(RESTORED)
     }

@@ -2,7 +2,7 @@
 //! Only the master changes the archive. Every member measures the backlogs, retains its log and checks the marker.
 //! Start reading at `rounds.rs`.
 //!
-//! Each step may be the last before a crash or a failover, so their order is fixed. An object is complete before the
+//! A crash or a failover may interrupt the work anywhere, so its order is fixed. An object is complete before the
 //! journal lists it. Log files and objects are deleted only after the journal record that makes them unneeded is on
 //! disk and confirmed.
 //!

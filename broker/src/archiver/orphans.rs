@@ -47,8 +47,8 @@ impl Archiver {
         let listed_names = self.listed_object_names();
         let mut objects = self.with_timeout(LONG_TIMEOUT, storage.list("")).await?;
         if remove && !objects.is_empty() {
-            // With an outdated segment list, this would delete segments that are in use. So check that the archive
-            // still belongs to this broker, and that no other master has replaced it.
+            // With an outdated segment list, segments in use would be deleted. So check that this broker still owns the
+            // archive, and is still the master.
             self.check_owner().await?;
             self.confirm_leading().await?;
         }
@@ -117,8 +117,8 @@ impl Archiver {
         }
         let (topic, segment) =
             Segment::of_object(object).ok_or_else(|| Refusal::error("no broker has written it"))?;
-        // A segment is an orphan in two cases. First, if it ends at or below the manifest's `gone_below`: such segments
-        // are gone for good, even if their objects exist. The manifest is brought up to date in memory only.
+        // A segment is an orphan in two cases. First, if it ends at or below the manifest's `gone_below`: even a
+        // restore ignores such segments. The manifest is brought up to date in memory only.
         let manifest = &mut self.load_manifest(manifests, topic).await?.manifest;
         self.update_manifest(topic, manifest);
         if segment.to <= manifest.gone_below {
@@ -142,7 +142,7 @@ impl Archiver {
         Err(Refusal::error("it has messages that no listed segment has"))
     }
 
-    /// Whether the listed segments have a byte-identical copy of every record of an unlisted one. Records below the log
+    /// Whether the listed segments have a byte-identical copy of every record in `unlisted`. Records below the log
     /// offset `from` are ignored.
     async fn is_redundant(
         &self,

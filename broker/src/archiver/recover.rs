@@ -18,7 +18,7 @@ use super::{Archiver, CHECK_CACHE_BYTES, HOUR_MS, SHORT_TIMEOUT, write_edits};
 const MARGIN_HOURS: i64 = 24;
 
 impl Archiver {
-    /// Recovers the expired messages that are within the topic's retention time; older ones would expire again. If
+    /// Recovers the expired messages that are within the topic's retention time. Older messages would expire again. If
     /// given, `hours` raises the retention time first.
     pub(crate) async fn recover(
         self: &Arc<Self>,

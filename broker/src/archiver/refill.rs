@@ -15,9 +15,9 @@ use super::relist::{precedes, widen_ranges};
 use super::{Archiver, write_edits};
 
 impl Archiver {
-    /// Walks a topic's segments in log order. For each, it first archives any messages between the previous segment and
-    /// this one. Then it rebuilds the segment if that is in `lost` (listed, but missing or damaged in the storage), or
-    /// no longer fits its new predecessor. The caller must hold `write_lock`.
+    /// Walks a topic's segments in log order, and archives any messages in the gap before each. It then rebuilds the
+    /// segment if it is in `lost` (listed, but missing or damaged), or no longer fits its new predecessor. The caller
+    /// must hold `write_lock`.
     pub(super) async fn refill(
         self: &Arc<Self>,
         topic: &str,

@@ -35,9 +35,9 @@ pub(super) struct Repair {
     queues: QueueRanges,
     /// The offsets in `found` that had been recorded as lost.
     regained: Vec<QueueRange>,
-    /// The number of messages in found segments that may be unlocated losses. Such a segment begins below `skipped_to`,
-    /// but has no offsets that are recorded as lost. This number is deducted from the count of unlocated losses, down
-    /// to 0.
+    /// The number of messages in `found` that may have been unlocated losses: their segment begins below the entry's
+    /// `skipped_to`, but regains no offsets that are recorded as lost. The repair deducts this number from the
+    /// unlocated losses, down to 0.
     maybe_regained: i64,
 }
 
@@ -114,9 +114,9 @@ impl Archiver {
             .collect())
     }
 
-    /// Chooses the unlisted objects that fill a gap in the list, both by log offsets and by queue offsets. The others
-    /// must stay unlisted. They come from repeated uploads, from a deleted topic with the same name or, if this store
-    /// was restored from a backup, from the original broker.
+    /// Chooses the unlisted objects that fill a gap in the list, both by log offsets and by queue offsets. Any other
+    /// object must stay unlisted. It is a repeated upload, or belongs to a deleted topic with the same name. If this
+    /// store was restored from a backup, the original broker may also have written it.
     pub(super) async fn plan_repair(
         self: &Arc<Self>,
         topic: &str,
@@ -214,9 +214,9 @@ impl Archiver {
         widen_ranges(&mut later_offsets, local);
         let next_offset = |id| later_offsets.get(id).map(|later| later.start);
         // A segment of a deleted topic with the same name may fit by chance. That risk is greatest for a candidate that
-        // would become the first segment, so each of its queues must end exactly where later data begins. If the
-        // candidate follows a listed segment or lies within a recorded loss, its queues only have to occur in later
-        // data. The test is waived if the journal has lost the list altogether.
+        // would become the first segment, so each of its queues must end exactly where it resumes in `later_offsets`.
+        // If the candidate follows a listed segment or lies within a recorded loss, its queues only have to occur in
+        // later data. The test is waived if the journal has lost the list altogether.
         let is_of_this_topic = if was_recorded_lost || !before.is_empty() {
             queues.keys().all(|id| next_offset(id).is_some())
         } else {
@@ -235,8 +235,9 @@ impl Archiver {
             .is_none_or(|owner| owner.ownership == Ownership::Claimed)
     }
 
-    /// Whether a segment may be listed again. It must begin before the end of the list or the start of the local log,
-    /// because regular uploads cover the rest. It must also end within this log, and be neither expired nor deleted.
+    /// Whether a segment may be listed again. Regular uploads continue from the later of `listed_end` and the start of
+    /// the local log, so the segment must begin before that. It must also end within this log, and be neither expired
+    /// nor deleted.
     fn is_relist_candidate(&self, topic: &str, segment: &Segment, listed_end: i64) -> bool {
         segment.from < listed_end.max(self.store.log().min_offset().get())
             && segment.to <= self.log.end()

@@ -22,10 +22,11 @@ use super::{Archiver, HOUR_MS, SHORT_TIMEOUT, write_edits};
 /// Objects are written in parts of this size, each of which must complete within `PART_TIMEOUT`.
 const PART_LEN: usize = 8 << 20;
 const PART_TIMEOUT: Duration = Duration::from_secs(60);
-/// While producers send, an upload that is not urgent waits for this multiple of the last segment's build time.
+/// While producers send, an upload that is not urgent waits for the last segment's build time multiplied by this
+/// factor.
 const THROTTLE_FACTOR: u32 = 15;
-/// A backlog is due after half of the log's retention time at the latest. That half counts as at least this long, so
-/// that messages are still batched with `fileReservedTime=0`.
+/// A backlog is due after half of the log's retention time at the latest. This is the minimum for that delay, so that
+/// messages are still batched with `fileReservedTime=0`.
 const MIN_HALF_RETENTION_MS: i64 = 1_000;
 
 #[derive(Default)]
@@ -188,9 +189,9 @@ impl Archiver {
     /// The low watermark to set when archiving of a topic resumes, or `None` if none is needed.
     ///
     /// For example, a queue was archived up to offset 100, archiving was turned off, and those messages expired. The
-    /// messages 100..500 then expired with the log. When archiving resumes, the new segment starts at 500. A queue has
-    /// only one range of archived offsets, which would now span the gap, and readers would report missing data. Raising
-    /// the watermark to 500 hides the gap.
+    /// messages 100..500 were never archived, and expired with the log. When archiving resumes, the new segment starts
+    /// at 500. A queue has only one range of archived offsets, which would now span the gap, and readers would report
+    /// missing data. Raising the watermark to 500 hides the gap.
     fn watermark_after_pause(&self, topic: &str, built: &BuiltSegment) -> Option<LowWatermark> {
         let watermark = self.log.tables().low_watermarks.get(topic)?;
         let entry = self.entry(topic);
@@ -200,7 +201,8 @@ impl Archiver {
                 .iter()
                 .map(|(id, offsets)| (*id, offsets.start)),
         );
-        // Move a queue only if its archived messages have all expired, and an unrecorded gap precedes the new segment.
+        // Raise a queue's watermark only if its archived messages have all expired, and an unrecorded gap precedes the
+        // new segment.
         first_offsets.retain(|id, start| {
             let watermark_offset = watermark.first_offset(*id);
             entry

@@ -126,9 +126,9 @@ impl Archiver {
         Ok(queues)
     }
 
-    /// The fault for the first hole between the queue offsets `earlier` and `later`. A gap between them is only a
-    /// candidate: `check_and_record_hole` decides whether it is a hole, and remembers it for `damage_problem`. An
-    /// unreadable segment is reported separately.
+    /// Returns the first hole between the queue offsets `earlier` and `later`, as a fault. `check_and_record_hole`
+    /// decides whether a gap is a hole, and remembers it for `damage_problem`. An unreadable segment is reported
+    /// separately.
     async fn first_hole(
         &self,
         topic: &str,

@@ -17,7 +17,7 @@ use tokio::sync::watch;
 pub struct Environment {
     /// The wall clock of the broker and its store: it stamps messages and decides when delayed ones are due.
     pub clock: Clock,
-    /// The disk of log, queues and index. The tables in `config/` are always on the machine's disk.
+    /// The disk that holds the log, the queues and the index. The tables in `config/` are always on the machine's disk.
     pub disk: Arc<dyn Disk>,
     /// Where old messages are archived, in place of the configuration key `archiveLocation`.
     pub archive: Option<Storage>,
@@ -45,8 +45,8 @@ pub struct Timings {
     pub(crate) master_wait: Duration,
 }
 
-/// Default of `Timings::lease`. A master may ask its slaves for [`SHORT_LEASE`] instead. Both sides must use the same
-/// value: if the master assumed a longer lease than the slave, both could be master at once.
+/// Default of `Timings::lease`. A master may ask its slaves for [`SHORT_LEASE`] instead. Master and slave must agree:
+/// if the master assumed a longer lease than the slave, both could be master at once.
 pub(crate) const LEASE: Duration = Duration::from_secs(6);
 
 pub(crate) const SHORT_LEASE: Duration = Duration::from_secs(1);

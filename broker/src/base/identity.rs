@@ -25,8 +25,8 @@ pub struct Identity {
     pub ha_address: String,
 }
 
-/// What identifies this broker on its machine. These fields are not in [`Identity`], because programs may construct
-/// that struct, so it cannot gain fields.
+/// What identifies this broker on its machine. [`Identity`] cannot gain these fields, because that would break programs
+/// that construct it.
 #[derive(Debug)]
 pub(crate) struct LocalIdentity {
     /// The IP address to which the host of `Identity::address` resolves on this machine.

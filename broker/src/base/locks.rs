@@ -38,7 +38,7 @@ pub(crate) mod rank {
     pub(crate) const SLAVES: u8 = 6;
     /// The consumers to wake for the current batch of dispatched messages.
     pub(crate) const ARRIVALS: u8 = 7;
-    /// A table under whose lock a `LEAF` lock is taken, such as that of an entry or of another table.
+    /// The lock of a table, if its holder may go on to take a `LEAF` lock, for example on an entry or on another table.
     pub(crate) const TABLE: u8 = 8;
     pub(crate) const LEAF: u8 = 9;
     /// The tables with the start offsets of archived queues. They rank last because the store's reader uses them, and

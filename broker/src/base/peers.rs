@@ -56,7 +56,7 @@ pub(crate) struct RegistrationAnswer {
     pub(crate) refusal: Option<(i32, String)>,
     /// Whether the name server accepts incremental registrations, which contain a single topic.
     pub(crate) accepts_incremental: bool,
-    /// The address of another master, if this registration has replaced it in the routes.
+    /// The address of the previous master, if this broker has replaced it in the routes by registering.
     pub(crate) replaced_master: Option<String>,
     /// For a slave: its master's address for clients.
     pub(crate) master_addr: Option<String>,
@@ -161,8 +161,8 @@ pub(crate) trait Peers: Send + Sync {
         is_first_contact: bool,
     ) -> Call<TopicReaders>;
 
-    /// Tells another master that a new group has started to read at this broker, beginning with the messages of the
-    /// last `age_ms`.
+    /// Tells another master that a new group has started to read at this broker, from the messages stored in the last
+    /// `age_ms` milliseconds.
     fn announce_start(&self, master: Target<'_>, reader: &TopicReader, age_ms: i64) -> Call<()>;
 
     /// A group's consumed offsets in a topic at another broker.

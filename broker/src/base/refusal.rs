@@ -77,8 +77,8 @@ impl Refusal {
             (AppendError::Refused(why), _) if internal::is_from_fence(store, why) => {
                 RefusalKind::Fenced
             }
-            // `None` means that the store accepts writes again. It must have refused because of a role change, since no
-            // other cause ends that quickly.
+            // `None` means that the gate is open again. A role change must have shut it, since no other cause ends that
+            // quickly.
             (AppendError::Refused(_), Some((Shut::Slave, _)) | None) => RefusalKind::NotMaster,
             (AppendError::Refused(_), Some((Shut::FewCopies, _))) => RefusalKind::TooFewInSync,
             (AppendError::Refused(_), Some((Shut::DiskFull, _))) => RefusalKind::DiskFull,

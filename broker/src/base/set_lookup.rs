@@ -43,9 +43,8 @@ impl SetLookup<'_> {
         sets
     }
 
-    /// Returns all sets but this broker's own, from the first name server that lists this broker's set. A name server
-    /// that does not list this set has just started, and its list may be incomplete. `None` if no name server
-    /// qualifies.
+    /// Returns the other sets, according to the first name server that lists this broker's own set. A name server that
+    /// does not list it has just started, and its list may be incomplete. `None` if no name server qualifies.
     pub(crate) async fn other_sets(&self) -> Option<Sets> {
         let servers = name_servers_of(self.config);
         let mut answers = FuturesUnordered::from_iter(

@@ -136,9 +136,9 @@ impl Catalog {
                 .filter(|key| content.entries.contains_key(*key) == is_upsert)
                 .cloned()
                 .collect();
-            // Tombstones and broker keys get one batch each. A topic is checked for new messages before its tombstone
-            // is applied, and must be deleted right after that check. A broker key is validated against the keys
-            // applied before it.
+            // Tombstones and broker keys get one batch each. Applying a tombstone checks the topic for new messages,
+            // and the deletion must follow that check at once. A broker key is validated against the keys applied
+            // before it.
             let batch_len = if is_stored_when_applied(kind) {
                 1
             } else {

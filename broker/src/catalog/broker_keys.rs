@@ -74,7 +74,7 @@ impl Catalog {
         batch: &mut Batch<'_>,
     ) -> Result<(), Refusal> {
         let entry: Option<BrokerKeyEntry> = entry.map(Entry::decode).transpose()?;
-        // The value is unchanged. This happens when the catalog was rebuilt: its entries then look new, because they
+        // Skip an unchanged value. It arrives here if the catalog was rebuilt: its entries then look new, because they
         // have new revision numbers.
         if entry == self.local_copy().get(key) {
             return Ok(());

@@ -97,10 +97,10 @@ impl Catalog {
         loop {
             let update = self.read_now(sync).await?;
             // Bring this master up to date first. If it cannot write the entries to its journal, keep the error for
-            // `check_applied` and go on: revoking a user needs no journal, and must work even then.
+            // `check_applied` and go on. Revoking a user needs no journal, and must still work.
             let mut apply_result = self.handle_read_result(sync, Ok(update));
-            // `latest` is `None` if this broker is not a master or does not follow the catalog. Fail with the journal
-            // error if there was one, and otherwise with that reason.
+            // `latest` is `None` if this broker is not a master or does not follow the catalog. Report the journal
+            // error if there was one, and otherwise why the broker does not follow.
             let Some(content) = self.latest() else {
                 return apply_result.and(Err(self
                     .why_not_following()

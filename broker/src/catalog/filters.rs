@@ -112,7 +112,7 @@ impl Catalog {
         module: &Bytes,
         requester: &dyn Requester,
     ) -> Result<PendingChange, Refusal> {
-        // Only validate. `change` serves here to get the latest catalog, and the closure makes no edits.
+        // Validate against the latest catalog. The closure makes no edits.
         self.change(|catalog, _| self.filters.plan_deployment(version, &versions_in(catalog)))
             .await?;
         if self.lacks_module(version) {

@@ -2,9 +2,9 @@
 //! slave receives its local copy of the catalog through replication, so at startup it only waits until it has caught up
 //! with its master.
 //!
-//! A broker in the phase `Waiting` normally becomes `Current` through `follow`. It starts serving earlier, as `Stale`,
-//! if the wait limit passes (`enforce_wait_limit`). A new master also does so if a quick check finds its copy up to
-//! date (`serve_early_if_up_to_date`). `follow` goes on in both cases.
+//! A broker holds back requests in the phase `Waiting`, until `follow` has caught up and makes it `Current`. In two
+//! cases it starts serving earlier, as `Stale`, while `follow` goes on: if the wait limit passes
+//! (`enforce_wait_limit`), or if a new master finds its copy up to date (`serve_early_if_up_to_date`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,8 +35,8 @@ impl Catalog {
     /// Asks the name servers whether the cluster has a catalog. Answers to registrations say so too, but a starting
     /// broker must know before it serves clients.
     pub(crate) async fn probe(&self) {
-        // No need to ask if this broker already knows of a catalog. But that knowledge may be outdated if the store was
-        // restored from a backup, which leaves a marker file.
+        // No need to ask if this broker already knows of a catalog. But if the store was restored from a backup, that
+        // knowledge may be outdated.
         if self.is_enabled() && !self.restore_marker().exists() {
             return;
         }
@@ -56,7 +56,7 @@ impl Catalog {
         }
     }
 
-    /// Follows the catalog until the broker stops. All of its loops restart with each term.
+    /// Follows the catalog until the broker stops. Each term restarts the loops below.
     pub(crate) async fn keep_following(self: Arc<Self>) {
         loop {
             let term = self.log.catch_up.state().term;

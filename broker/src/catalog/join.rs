@@ -41,8 +41,8 @@ impl Catalog {
         self.probe().await;
         let mut sync = self.lock_sync().await;
         // If there is no catalog yet, `mqadmin` is about to create one that lists this set. If the store is empty,
-        // `detect_replaced_store` would then take it for the replacement of an earlier store. So remember that the set
-        // is only joining.
+        // `detect_replaced_store` would then conclude that an earlier store was lost. So remember that the set is only
+        // joining.
         sync.is_joining |= !self.is_enabled();
         // Catch up with the catalog. If there is none, only check that this broker could read one.
         if self.is_enabled() {
@@ -94,7 +94,8 @@ impl Catalog {
                 self.identity.name
             ));
         }
-        // A local setting has changed since `mqadmin` exported and merged the settings (`join.own`).
+        // Report a conflict if a local setting has changed since `mqadmin` exported and merged the settings
+        // (`join.own`).
         if self.membership() != CatalogMembership::Member
             && let Some(key) = may_block(|| first_changed_key(&join.own, &self.local_values()))
         {
@@ -153,8 +154,8 @@ impl Catalog {
                 .broker_set(set)
                 .is_none_or(|local| !local.wiped)
         {
-            // The catalog says `wiped`, but this store's copy does not. So the flag was set while the set ran on
-            // another store, and the original is back.
+            // The catalog says `wiped`, but this store's copy does not. So the flag was raised while this set ran on
+            // another store. The original store is back, so clear the flag.
             sync.wiped.get_or_insert(false);
         }
     }
@@ -273,9 +274,9 @@ impl Catalog {
         self.remove_restore_marker()
     }
 
-    /// Removes the fence from a restored store. A standby that takes over has copied the fence of the site that it
-    /// replaces. A normal start clears the whole local copy, including the fence. But `--restore-archive` runs before
-    /// that start, so it has to remove the fence itself.
+    /// Removes the fence from a restored store. A standby's local copy has the fence that was meant for the first site.
+    /// A normal start clears the whole copy, but `--restore-archive` runs before that, and so has to remove the fence
+    /// itself.
     pub(crate) fn drop_fence_if_restored(&self) -> Result<(), Refusal> {
         if !(self.log.catch_up.is_fenced() && self.restore_marker().exists()) {
             return Ok(());

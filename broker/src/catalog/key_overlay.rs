@@ -136,8 +136,8 @@ impl KeyOverlay {
             }
         })?;
         self.publish(&update);
-        // Make the change survive a restart. Record which broker keys it overrides, and take its keys off
-        // `IgnoredKeys`. That list holds risky saved values, which are skipped at startup after an upgrade.
+        // Make the change survive a restart. Record which broker keys it overrides. Also take its keys off
+        // `IgnoredKeys`, the risky saved values that an upgraded broker skips at startup.
         self.record_overrides(&mut overrides)
             .and_then(|()| IgnoredKeys::stop_ignoring(&self.config.to_arc(), requested))
             .map_err(|why| {

@@ -120,8 +120,8 @@ impl Catalog {
                     .cloned()
                     .chain(self.local_copy().keys()),
             );
-            // `unapplied` now has every key of the catalog and of the local copy. Forget any pending entry with another
-            // key, such as a tombstone that was dropped when the catalog was rebuilt. Users are tracked separately.
+            // `unapplied` now has every key of the catalog and of the local copy. Forget any pending entry that is in
+            // neither, such as a tombstone that was dropped when the catalog was rebuilt. Users are tracked separately.
             let is_gone = |key: &String| {
                 !sync.unapplied.contains(key) && !matches!(Kind::split(key), Some((Kind::User, _)))
             };
@@ -154,7 +154,7 @@ impl Catalog {
         let is_ahead = |version: &Version| {
             version.id == leader_version.id && version.revision > leader_version.revision
         };
-        // The catalog keeps only a limited number of tombstones. This entry, which has no name, holds the revision of
+        // The catalog keeps only a limited number of tombstones. The single `DroppedMarks` entry holds the revision of
         // the newest tombstone that was dropped. A set whose copy is older can no longer learn of that deletion.
         let dropped_tombstones = content.get::<DroppedMarks>("").ok().flatten();
         if leader_version.revision == 0 {
@@ -232,9 +232,9 @@ impl Catalog {
             CatalogMembership::Lost if self.wait_limit().is_some() => self.stop_waiting(sync.term),
             _ => {}
         }
-        // A set that has to join serves only administrators in two cases. Either it has not served clients yet
-        // (`Waiting`), or it has served with unverified settings (`Stale`) and this is its first verdict. Otherwise its
-        // phase stays as it is.
+        // An `Outside` set is restricted to administrators in two cases: it has not served clients yet (`Waiting`), or
+        // it has served with unverified settings (`Stale`) and this is its first verdict. Otherwise its phase stays as
+        // it is.
         let previous_phase =
             catch_up.advance(sync.term, |phase| match (verdict.membership, phase) {
                 (CatalogMembership::NoCatalog | CatalogMembership::Member, _) => Phase::Current,

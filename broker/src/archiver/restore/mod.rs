@@ -88,9 +88,9 @@ impl Archiver {
         let file = unfinished_file(&self.config.get());
         let created = std::fs::File::create(&file).and_then(|file| file.sync_all());
         created.map_err(|error| StoreError::io(&file, "create", error))?;
-        // Take over the archive. A store from a backup may only read the archive, because of its flag file.
-        // `record_restore` moves that restriction into the journal (only a slave uses the argument). Writing this
-        // broker's id to the marker, and to the journal as `Marked`, then lifts it.
+        // Take over the archive. A store from a backup may only read it, because `mqadmin restore` has left another
+        // flag file. `record_restore` moves that restriction into the journal (only a slave uses the argument). The
+        // restriction is then lifted by writing this broker's id to the marker, and to the journal as `Marked`.
         self.record_restore(i64::MAX)?;
         self.read_marker().await?;
         self.write_owner(self.put_marker().await?, Ownership::Marked)
@@ -204,8 +204,8 @@ impl Archiver {
         self.restore_settings(plan)?;
         self.restore_segment_list(plan)?;
         self.store.log_store().flush()?;
-        // Listed segments that the plan does not cover have no usable object. Upload them again if the local log has
-        // their messages.
+        // A listed segment that overlaps no planned one has no usable object. Upload it again if the local log has its
+        // messages.
         let is_lost = |segment: &Segment| !overlaps(&plan.segments, segment);
         let lost = Vec::from_iter(
             self.archived
@@ -304,9 +304,9 @@ impl Archiver {
             .queues
             .iter()
             .flat_map(|(id, offsets)| manifest.losses.within(*id, 0..offsets.end));
-        // `outdated` also has the segments that are restored unchanged, since they overlap themselves. Do not remove
-        // such a segment and add it again: removal briefly retires it, and a crash between two journal records could
-        // leave it marked for deletion.
+        // A listed segment that is restored unchanged overlaps itself, and so is in `outdated`. Do not remove such a
+        // segment and add it again: removal briefly retires it, and a crash between two journal records could leave it
+        // marked for deletion.
         outdated.retain(|old| {
             segments
                 .binary_search_by_key(&(old.from, old.upload_id), |new| (new.from, new.upload_id))

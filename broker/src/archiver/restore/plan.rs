@@ -148,9 +148,9 @@ impl Archiver {
             .map(|object| object.to)
             .max();
         objects.retain(|object| {
-            // When a broker takes over an archive, the previous owner may have uploaded segments beyond the end of the
-            // new owner's list. These are marked as abandoned, with that end as `fork_offset`. Once the new owner has
-            // archived past that offset, its messages replace the abandoned ones.
+            // When a broker takes over an archive, the previous owner may have uploaded segments beyond `fork_offset`,
+            // where the new owner's list ends. The manifest marks them as abandoned. Once the new owner has archived
+            // past that offset, its messages replace the abandoned ones.
             let is_replaced = manifest
                 .abandoned
                 .get(&object.upload_id)
@@ -203,8 +203,8 @@ impl Archiver {
         }
         plan.segments.reverse();
         // The restore must know where the queues end, or new messages would reuse archived offsets. The newest object
-        // has the ends, but was skipped above if it is damaged. The manifest can supply them only if its last segment
-        // (in `boundary_segments`) reaches as far as that object. Otherwise refuse.
+        // records those ends, but was skipped above if it is damaged. Refuse in that case, unless the manifest is
+        // recent enough to supply the ends: its `boundary_segments` must reach as far as that object.
         let known_end = plan
             .segments
             .iter()
