@@ -104,8 +104,8 @@ impl Dedup {
         })
     }
 
-    /// `None` if the record is deleted or unreadable. The send is then stored again, since consumers may be unable to
-    /// read the record too.
+    /// `None` if the record is deleted or unreadable. The send is then stored again, since consumers may not be able to
+    /// read the record either.
     fn record_at(&self, log_offset: i64) -> Option<MessageView> {
         if log_offset < self.store.log().min_offset().get() {
             return None;
@@ -131,8 +131,8 @@ impl Dedup {
             return Ok(false);
         }
         match self.waiting.is_recalled(record, identity.topic) {
-            // The recall state is unknown only because the slaves or the key index lag. Refuse the send, so that the
-            // producer retries when they have caught up.
+            // As an exception, refuse the send if the answer is unknown only because the slaves or the key index lag,
+            // so that the producer retries when they have caught up.
             Err(refusal) if refusal.kind == Some(RefusalKind::TooFewInSync) => Err(refusal),
             recalled => Ok(recalled.unwrap_or(true)),
         }

@@ -18,7 +18,7 @@ use minimq_store::AppendMessage;
 use crate::log::records::copy_of;
 use crate::transaction::STARTED_MS_PROPERTY;
 
-/// The property that tells apart the messages of a batch that has one id for all of them.
+/// The property with a message's position in its batch. It tells apart messages that share their batch's id.
 pub(crate) const BATCH_INDEX: &str = "DEDUP_BATCH_INDEX";
 /// A waiting message is deduplicated under its destination topic.
 pub(super) const WAITING_TOPICS: [&str; 3] = [SCHEDULE_TOPIC, TIMER_TOPIC, TRANS_HALF_TOPIC];
@@ -65,13 +65,13 @@ pub(crate) fn needs_batch_index(shared: Properties<'_>, body: &[u8]) -> bool {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Identity<'m> {
     pub(super) topic: &'m str,
-    /// True for a half message and for its committed copy. Such a message is never a duplicate of a plain one. Its
-    /// sender would be answered with the plain message's offsets, and could not end the transaction with them.
+    /// True for a half message and for its committed copy. Such a message must not count as a duplicate of a plain one,
+    /// or its sender would be answered with the plain message's offsets, and could not end the transaction with them.
     pub(super) is_transactional: bool,
     id: &'m [u8],
     batch_index: &'m [u8],
-    /// `None` if the message has a `DEDUP_ID`, which identifies it alone. A `UNIQ_KEY` does not: the Java client keeps
-    /// the key when the application changes a message object and sends it again.
+    /// `None` if the message has a `DEDUP_ID`, which is enough to identify it. A `UNIQ_KEY` is not enough: the Java
+    /// client keeps the key when the application changes a message object and sends it again.
     content: Option<Content<'m>>,
 }
 

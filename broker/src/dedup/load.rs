@@ -137,8 +137,8 @@ impl WindowLoad {
                     self.window_starts_ms.remove(identity.topic);
                 }
             } else if let Some(window) = windows.get_mut(identity.topic) {
-                // The record is older than the window, and is not indexed. Mark the window as incomplete up to its
-                // time, which matters if the window is made longer later.
+                // The record is older than the window, and is not indexed. Mark the window as incomplete up to the
+                // record's time, so that it does not claim to cover the record if `dedup.window` is raised later.
                 window.mark_incomplete_until(record.store_timestamp());
             }
         }

@@ -1,11 +1,11 @@
 //! The background task that maintains the windows.
 //!
-//! The send path indexes the messages that it stores. This task expires old entries, and indexes all other messages. It
+//! The send path indexes the messages that it stores. This task indexes all other messages, and expires old entries. It
 //! works in two directions from `indexed_below`, a log offset that all windows share:
 //!
 //! - Backwards, it *loads* a new window from the messages already stored below that offset.
-//! - Forwards, it *follows* the log and advances that offset. A slave does so all the time, so that little is left to
-//!   read when it becomes master.
+//! - Forwards, it *follows* the log and advances that offset. A slave does so all the time, so that it has little left
+//!   to read when it becomes master.
 //!
 //! The log is truncated only at startup, so truncation leaves no stale entries.
 

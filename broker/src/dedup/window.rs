@@ -90,7 +90,7 @@ impl Window {
         Some(sequence.wrapping_sub(self.first_sequence) as usize).filter(|index| *index < below)
     }
 
-    /// Loads the entry at this depth of a hash's chain into the processor's cache.
+    /// Loads an entry into the processor's cache: the one that is `depth` links down the chain for `hash`.
     pub(super) fn prefetch_entry(&self, hash: u64, depth: usize) {
         let mut index = self.head(hash);
         for _ in 0..depth {

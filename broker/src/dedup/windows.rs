@@ -9,7 +9,7 @@ const MIN_CAPACITY: usize = 16;
 
 #[derive(Debug, Default)]
 pub(crate) struct Windows {
-    /// The windows have the messages below this log offset, or are loading them.
+    /// Every message below this log offset is already indexed, or is left to the load of a new window.
     pub(super) indexed_below: i64,
     by_topic: BTreeMap<String, Window>,
     by_capacity: BTreeSet<(usize, String)>,

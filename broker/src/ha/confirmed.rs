@@ -3,8 +3,8 @@
 //!
 //! A master can lack confirmed records after a rollback of its disk or of the name servers' Raft log. Its slaves then
 //! keep their logs and notify it. The master marks its log as incomplete and restarts. The name servers then elect
-//! another broker. In a set without elections, the master copies the records back instead. If the master has already
-//! confirmed other records at these offsets, the slaves wait for an operator.
+//! another broker. In a set without elections, the master copies the records back instead. If the master has meanwhile
+//! confirmed different records at the same offsets, the slaves wait for an operator.
 
 use std::net::SocketAddr;
 
@@ -48,8 +48,8 @@ impl TruncationPolicy {
         let guarantees_replication =
             slave.uses_elections || master_role == Some(BrokerRole::SyncMaster);
         // The policy matters only if the logs have diverged. Normally the master then has a higher epoch than the
-        // slave. If not, the master has forgotten what it wrote in its epoch. Protect the whole log in that case: some
-        // records may be confirmed without the slave knowing it yet.
+        // slave. If its epoch is not higher, the master has lost records that it wrote earlier. Protect the whole log
+        // in that case: some records may be confirmed without the slave knowing it yet.
         let reuses_epoch = slave
             .epoch
             .is_some_and(|slave_epoch| slave_epoch >= master_epoch);
@@ -81,7 +81,8 @@ impl TruncationPolicy {
         offset < self.protected_end
     }
 
-    /// Records that may have been acknowledged are `Stranded`, which raises a health alarm.
+    /// How the records from `offset` on are quarantined. If they may have been acknowledged, they are `Stranded`, which
+    /// raises a health alarm.
     pub(super) fn quarantine_kind(self, offset: i64) -> QuarantineKind {
         if offset < self.acknowledged_end {
             QuarantineKind::Stranded
@@ -136,8 +137,8 @@ impl Replication {
         // An error means that a preallocated file could not be removed, which does no harm.
         let _ = self.store.log_store().stop_appends();
         self.slaves.close_all();
-        // Check again: before its connection closed, another slave may have acknowledged records beyond `at`, which
-        // confirms them.
+        // Check again: before its connection closed, another slave may have acknowledged records beyond `at`, and so
+        // confirmed them.
         if !self.has_confirmed_beyond(at)
             && let Err(error) = self.mark_log_as_lost_from(at)
         {

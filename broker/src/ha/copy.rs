@@ -210,7 +210,7 @@ pub(super) struct CopySession<'b> {
     /// Received bytes after the end of the slave's log that do not form a whole record yet.
     unappended: BytesMut,
     last_received: Instant,
-    /// Nothing has arrived since the last acknowledgement.
+    /// Whether an acknowledgement has been sent since bytes last arrived.
     acked_since_last_read: bool,
     /// Heartbeats since the master last sent a part of its log.
     consecutive_heartbeats: usize,
@@ -220,7 +220,7 @@ pub(super) struct CopySession<'b> {
     damaged_range: Option<DamagedRange>,
     is_log_verified: bool,
     has_caught_up: bool,
-    /// Whether this slave has yet to announce its departure with [`Frame::Leave`]. False if the master does not support
+    /// Whether this slave has yet to announce its shutdown with [`Frame::Leave`]. False if the master does not support
     /// that frame.
     may_send_leave: bool,
     pending_fsync: Option<oneshot::Receiver<()>>,
@@ -284,7 +284,7 @@ impl<'b> CopySession<'b> {
         let mut has_cleared_error = false;
         loop {
             self.read(&mut stream, &mut received).await?;
-            // An error is returned only below, so that the data before it is still appended.
+            // An error is held back until the data before it has been appended.
             let decoded = loop {
                 match self.protocol.next_chunk(&mut received, &mut self.users) {
                     Ok(Some(part)) => self.compare_and_buffer(part).await?,
@@ -292,8 +292,8 @@ impl<'b> CopySession<'b> {
                     Err(error) => break Err(error),
                 }
             };
-            // A master that replicates its ACL users sends them before any log data. Until users or log data have
-            // arrived, the slave cannot tell whether it has to fetch the users itself, so keep reading.
+            // A master that replicates its ACL users sends them before any log data. So keep reading until one or the
+            // other arrives. Only then does the slave know whether it has to fetch the users itself.
             if self.users.is_undecided() {
                 decoded?;
                 continue;
@@ -329,9 +329,10 @@ impl<'b> CopySession<'b> {
             let renewal_interval = self.lease / RENEWALS_PER_LEASE;
             let end = self.durable_end(renewal_interval).await;
             // A mini-MQ master needs an answer even without progress, for example to a heartbeat, because the answer
-            // renews its lease. The end of a pending fsync causes an acknowledgement anyway. So while one is pending,
-            // answer only if the lease is due for renewal. Acknowledge nothing here before the log is verified, since
-            // the logs may have diverged.
+            // renews its lease. While an fsync is pending, answer only if the lease is due for renewal, since an
+            // acknowledgement follows that fsync anyway.
+            //
+            // Acknowledge nothing here before the log is verified, since the logs may have diverged.
             let master_expects_ack = matches!(self.protocol, Protocol::Frames { .. })
                 && (self.pending_fsync.is_none() || self.last_ack.1.elapsed() >= renewal_interval);
             let is_due = end > self.last_ack.0 || master_expects_ack;
@@ -343,7 +344,7 @@ impl<'b> CopySession<'b> {
                 self.log_progress(end);
             }
             if was_behind && self.has_caught_up {
-                // Persist that the log no longer lacks anything that a power cut may have removed.
+                // A power cut may have marked this log as incomplete. It has now caught up, so clear that mark.
                 let store = self.replication.store.clone();
                 blocking(move || store.log_store().note_intact()).await?;
             }
@@ -430,7 +431,7 @@ impl<'b> CopySession<'b> {
 
     async fn acknowledge(&mut self, stream: &mut LogStream, end: i64) -> Result<(), CopyError> {
         // Renew the lease only on the first acknowledgement after something was received. The master counts its lease
-        // from the frame being acknowledged, so a repeated acknowledgement does not extend it. Renewing the lease here
+        // from the frame being acknowledged, so a repeated acknowledgement gives it no more time. Renewing on a repeat
         // would only delay the failover from a silent master.
         if !std::mem::replace(&mut self.acked_since_last_read, true) {
             self.replication.role.grant_lease(self.lease);
@@ -505,7 +506,7 @@ impl<'b> CopySession<'b> {
     }
 
     /// Records whether this slave lags behind its master. No frame carries the master's current log end, so the slave
-    /// infers it from two signs, and needs both:
+    /// assumes a lag if it sees both of these signs. Neither is enough alone:
     /// - The chunk has the maximum size, or ends a file. But the log may happen to end just there.
     /// - The confirmed offset lies beyond the chunk. But that is always so if the master sets no limit (`i64::MAX`).
     fn record_backlog(&self, at: i64, len: i64) {

@@ -30,7 +30,7 @@ pub(crate) enum ConnectionError {
     Unexpected(&'static str),
 }
 
-/// `timeout` is only for the error message.
+/// Reads more bytes into `buffer`, or fails at `deadline`. `timeout` is only for the error message.
 pub(super) async fn read(
     reader: &mut (impl AsyncRead + Unpin),
     buffer: &mut BytesMut,

@@ -1,7 +1,8 @@
 //! The master's side of replication: accepts slaves and sends them the commit log.
 //!
-//! A mini-MQ slave speaks the framed protocol (`framed`); a RocketMQ 4.9.8 slave sends plain offsets and receives
-//! blocks. Until its handshake succeeds, a connection is *unidentified*, and newer connections may evict it.
+//! A mini-MQ slave speaks the framed protocol (`framed`); a RocketMQ 4.9.8 slave sends bare offsets and receives blocks
+//! of the log (`plain`). Until its handshake succeeds, a connection is *unidentified*, and newer connections may evict
+//! it.
 
 use std::convert::Infallible;
 use std::io;
@@ -34,8 +35,8 @@ use super::{
     CHUNK_LEN, RENEWALS_PER_LEASE, Replication, exchange, plain, port, read_log, read_log_or_zeros,
 };
 
-/// Interval of heartbeats while the slave waits for a higher confirmed offset: a message becomes visible on the slave
-/// at most this much later than on the master.
+/// Interval of heartbeats while the slave has records that are not confirmed yet. A message becomes visible on the
+/// slave at most this much later than on the master.
 const CONFIRM_INTERVAL: Duration = Duration::from_millis(50);
 const LEAVE_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(200);
@@ -129,7 +130,8 @@ impl Replication {
         }
     }
 
-    /// `eviction` can close the connection until the peer has been admitted.
+    /// Serves one slave, and logs why its connection ended. Until the slave is admitted, `eviction` can close the
+    /// connection.
     pub(crate) async fn feed(
         self: Arc<Self>,
         stream: impl Future<Output = Result<LogStream, FeedError>>,
@@ -190,8 +192,8 @@ impl Replication {
         let (mut reader, mut writer) = tokio::io::split(&mut stream);
         let mut offsets = OffsetDecoder::default();
         // The first offset identifies the protocol: a mini-MQ slave sends −1 and continues with frames. If this master
-        // is slow to answer, the slave takes it for a RocketMQ master, and sends a real offset too. `next_offset`
-        // returns only the latest offset received, so let it read only the first 8 bytes.
+        // is slow to answer, the slave takes it for a RocketMQ master, and sends a real offset too. `next_offset` would
+        // return only that later offset, so let it read only the first 8 bytes.
         let first = (&mut reader).take(size_of::<i64>() as u64);
         let requested = self.next_offset(first, &mut offsets).await?;
         let mut frames = (requested == -1).then(FrameReader::for_slave_frames);
@@ -346,8 +348,8 @@ impl Replication {
                 };
                 // Changes of ACL users travel on this connection, outside the log. Such a change counts as replicated
                 // once the slave acknowledges a record that was appended after it, so the change must be sent before
-                // that record. Look for changes only after reading the bytes. In the other order, a change could come
-                // just after the check, and the bytes could include a record from after that change.
+                // that record. Therefore check for changes after reading the bytes. An earlier check could miss a
+                // change that is older than a record in these bytes.
                 users.send_if_changed(&mut writer).await?;
                 let end = at + bytes.len() as i64;
                 // Record the offset before the write, since the acknowledgement may arrive before the write returns.

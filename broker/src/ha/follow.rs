@@ -31,7 +31,7 @@ use super::range::{CopyStart, LogBounds, LogMismatch};
 use super::{Replication, blocking, epochs_of, range};
 
 const RECONNECT_BACKOFF: Duration = Duration::from_secs(1);
-/// The shorter pause after a change of master, when sends are waiting for in-sync slaves.
+/// The shorter pause before reconnecting after a change of master, when sends are waiting for in-sync slaves.
 const FAILOVER_BACKOFF: Duration = Duration::from_millis(100);
 /// How long a slave that stops waits to be removed from the in-sync set.
 const LEAVE_TIMEOUT: Duration = Duration::from_millis(1_500);
@@ -85,7 +85,7 @@ impl Replication {
         if policy.forbids_truncation_at(truncate_at) {
             return Err(LogMismatch::LacksConfirmed(truncate_at).into());
         }
-        // The master may also lack the changes of ACL users from this offset on. If there are such changes, mark the
+        // The master may also lack changes of ACL users that were made after this offset. If there are any, mark the
         // local users, so that they are quarantined before the master's users replace them.
         if let Some(users) = &self.users {
             users.mark_unconfirmed_from(at);
@@ -230,15 +230,16 @@ impl Follower<'_> {
                     CopyError::OtherMaster
                 }
             };
-            // If this attempt never reached the master, mark the master as unreachable. Do not mark it after a
-            // connection that worked and then broke, because the mark could make a lagging slave report itself as ready
-            // while it reconnects.
+            // If this attempt never reached the master, mark the master as unreachable. The mark makes the slave forget
+            // how far it has to catch up. So do not set it after a connection that worked and then broke: a lagging
+            // slave could report itself as ready while it reconnects.
             if !std::mem::take(&mut self.has_connected) {
                 self.replication.master.progress.record_master_unreachable();
             }
             let compared_all = self.compare_len >= self.replication.store.log().max_offset().get();
             let ended = match ended {
-                // Nothing earlier can be compared: the master has deleted that part.
+                // The comparison already covered the whole local log, except for what the master has deleted. So it
+                // cannot go further back.
                 CopyError::Mismatch(LogMismatch::CompareMore(first)) if compared_all => {
                     CopyError::Mismatch(LogMismatch::DiffersFromStart(first))
                 }
@@ -361,8 +362,8 @@ impl Follower<'_> {
                 }
                 lost_from = match start {
                     Err(LogMismatch::Lost(at)) => Some(at),
-                    // The master's log ends before this slave's begins, so the master cannot copy the records back.
-                    // Report the loss only if another member can be elected instead.
+                    // The master's log ends before this slave's begins, so the master cannot copy its lost records back
+                    // from here. Tell it of the loss only if another member can be elected instead.
                     Err(LogMismatch::Emptied { .. }) if self.replication.role.uses_elections() => {
                         range::common_prefix_end(local_range, &epochs, master_log)
                     }
@@ -382,7 +383,8 @@ impl Follower<'_> {
         self.replication.master.progress.record_connect(master_end);
         self.has_connected = true;
         // Notify the master if it lacks confirmed records, which makes it restart. With elections, only an electable
-        // slave does so: otherwise the same master would be elected again and again.
+        // slave does so. Any other slave cannot take over, so the same master would be elected and restarted again and
+        // again.
         let can_restore =
             !self.replication.role.uses_elections() || self.replication.role.files.is_electable();
         if let Some(at) = lost_from
@@ -393,9 +395,10 @@ impl Follower<'_> {
             sent.map_err(ConnectionError::from)?;
         }
         let start = start?;
-        // A slave whose configured id is 0 cannot use the master's id in the routes, so it appears under its master's
-        // configured id. The master used that id while it was a slave, so its last registration as a slave may have
-        // overwritten the entry. A name server of an earlier release does not restore the entry, so register again.
+        // Routes reserve id 0 for the master, so a slave that is configured as 0 registers under its master's
+        // configured id. The master used that id while it was a slave, and its last registration from then may have
+        // overwritten this slave's entry. A name server of an earlier release does not restore the entry, so register
+        // again.
         if self.replication.role.uses_elections() && self.replication.identity.id == MASTER_ID {
             self.replication.registration.changed();
         }
@@ -416,9 +419,8 @@ impl Follower<'_> {
         if copy.is_log_verified() {
             self.compare_len = range::INITIAL_COMPARE_LEN;
         } else if matches!(ended, CopyError::Closed) {
-            // The master closed the connection before the comparison was done. It may have refused the requested
-            // offset, because its log ended before that offset when the master started. So start further back next
-            // time.
+            // The master closed the connection before the comparison was done. It may have refused the requested offset
+            // for lying beyond where its log ended at its start. So start further back next time.
             self.compare_len = self.compare_len.saturating_mul(16);
         }
         Err(ended)

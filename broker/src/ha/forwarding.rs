@@ -19,7 +19,7 @@ pub(crate) struct Forwarding {
     times: Mutex<Times>,
 }
 
-/// Timestamps on the monotonic [`boot_time`] clock.
+/// Timestamps on the [`boot_time`] clock, which is monotonic.
 #[derive(Clone, Copy, Debug, Default)]
 struct Times {
     /// Set when the handover begins, and again when it has made this broker a slave.

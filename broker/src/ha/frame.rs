@@ -42,8 +42,8 @@
 //! | 0.1.4 | `Join::log_file_size` | |
 //! | 0.1.5 | | `LacksConfirmed`, on which a master closes the connection |
 //!
-//! Times are ms since the start of the master's machine. The slave echoes them in `Ack`, and an elected master counts
-//! its lease from the echoed time, on its own clock.
+//! The time in `Data` is in ms since the master's machine started. The slave echoes it in `Ack`, and an elected master
+//! counts its lease from the echoed time, on its own clock.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use minimq_protocol::acl_signature::Proof;
@@ -156,7 +156,7 @@ impl std::fmt::Debug for UsersPart {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Frame {
-    /// The request, with the account's signature over the challenge and the request.
+    /// A `Join`, with the signature of the slave's account over the challenge and the `Join`.
     Join(Join, Proof),
     MasterLog(MasterLog),
     StartAt(i64),
@@ -164,8 +164,8 @@ pub(super) enum Frame {
     /// The slave has the log up to `end`. `time` is that of the last [`Data`].
     Ack {
         end: i64,
-        /// The offset below which the slave's log files have expired. It keeps them because they still hold an
-        /// undelivered delayed message, an open transaction or the snapshot. 0 if it keeps no expired file.
+        /// The offset below which the slave's log files have expired. The slave keeps these files because they still
+        /// hold an undelivered delayed message, an open transaction or the snapshot. 0 if it keeps no expired file.
         wants_to_delete: i64,
         time: i64,
     },

@@ -30,7 +30,7 @@ const FAST_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_MISSED_HEARTBEATS: u64 = 6;
 /// With `quickFailover`, the minimum time without heartbeats before a master is replaced, however short their interval.
 const MIN_SILENCE_MS: u64 = 1_500;
-/// A larger clock skew is logged. `mqadmin clusterDiagnose` has the same limit.
+/// A larger clock skew against a name server is logged. `mqadmin clusterDiagnose` has the same limit.
 const MAX_CLOCK_SKEW_MS: u64 = 5_000;
 
 struct HeartbeatOutcome {

@@ -59,7 +59,8 @@ fn random_challenge() -> Challenge {
 }
 
 impl Replication {
-    /// Returns `None` for a RocketMQ 4.9.8 master, which waits for an offset.
+    /// The slave's side of the handshake. Returns `None` if the master is RocketMQ 4.9.8, which still waits for a real
+    /// offset.
     pub(super) async fn join(
         self: &Arc<Self>,
         stream: &mut LogStream,
@@ -119,7 +120,8 @@ impl Replication {
         }
     }
 
-    /// Returns the slave's start offset and its account. A refused slave is sent the reason.
+    /// The master's side of the handshake. Returns the slave's start offset and its account. A refused slave is sent
+    /// the reason.
     pub(super) async fn admit(
         &self,
         peer: SocketAddr,
@@ -232,9 +234,9 @@ impl Replication {
     }
 
     /// After a power cut, this master must first copy the end of its log back from a slave; `MasterRestores` tells the
-    /// caller to do that. Normally any slave will do. But with `minInSyncReplicas` above 1, the master could not accept
-    /// messages alone anyway. So it waits for one of the slaves that were last in sync, if it knows them, and refuses
-    /// any other slave.
+    /// caller to do that. Normally any slave will do. But with `minInSyncReplicas` above 1, the master waits for one of
+    /// the slaves that were last in sync, if it knows them, and refuses all others. It can afford to wait, since it
+    /// could not accept messages alone anyway.
     fn restore_or_refuse(&self, join: &Join, epoch_state: &EpochsContent) -> JoinError {
         let is_joining_slave = |member: &Member| member.store_id == join.member.store_id;
         let restores_from_any_slave =

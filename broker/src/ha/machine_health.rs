@@ -73,8 +73,9 @@ impl Replication {
         sync_monitor(&self.store).times(boot_time())
     }
 
-    /// A master is *isolated* if it needs a slave, but no slave has granted it a lease. The fsync times are included
-    /// only with `SYNC_FLUSH`, where sends wait for them.
+    /// This broker's measurements for its next heartbeat. A master reports itself as *isolated* if it needs a slave,
+    /// but no slave has granted it a lease. The fsync times are included only with `SYNC_FLUSH`, where sends wait for
+    /// them.
     pub(super) fn health_sample(&self) -> HealthSample {
         // Discard the fsync times of a slave that is catching up: its fsyncs are slow because they are large.
         if self.lag_problem().is_some() {
@@ -153,9 +154,9 @@ impl Replication {
         if std::mem::replace(&mut *self.machine_health.last_fault.lock(), fault) == fault {
             return;
         }
-        // If masters are elected, a hung disk must make the store refuse writes, so that producers look for the new
-        // master. With `ASYNC_FLUSH` the store must refuse too, because sends do not wait for the disk and would not
-        // notice. With configured roles and `SYNC_FLUSH`, producers already get a flush timeout.
+        // While the disk hangs, the store must refuse writes in two cases. With elections, the refusal makes producers
+        // look for the new master. With `ASYNC_FLUSH`, sends do not wait for the disk, and would not notice the hang.
+        // Otherwise producers already get a flush timeout.
         let needs_refusal = self.role.uses_elections() || !self.store.log_store().is_sync_flush();
         let refuses = fault == Some(MachineFault::HungDisk) && needs_refusal;
         let refusal = refuses.then(|| Refusal {

@@ -47,7 +47,7 @@ pub struct Master {
     /// Whether the error in `connection` persists until an operator changes something.
     pub(super) needs_operator: AtomicBool,
     pub(super) progress: Progress,
-    /// Fires when this broker becomes master itself.
+    /// Stops the tasks that follow the master. Fires when this broker becomes master itself.
     pub(super) follow_token: Mutex<CancellationToken>,
     /// Fires when this broker is about to stop.
     pub(super) leaving: CancellationToken,

@@ -73,7 +73,7 @@ pub(crate) use users::{ReplicatedUsers, RequestHash, UsersFolderLock};
 
 /// Maximum number of log bytes sent or received at once. A chunk fits in the CPU cache while it is checked and copied.
 const CHUNK_LEN: i64 = 256 << 10;
-/// How many acknowledgements a slave sends within one lease.
+/// How often a slave renews its lease within the lease's duration. Each acknowledgement renews it.
 const RENEWALS_PER_LEASE: u32 = 5;
 
 /// Keeps this broker's role, and copies the log from its master or to its slaves.

@@ -47,7 +47,7 @@ pub(super) struct LogState {
     pub(super) end: i64,
     /// Where the log ended when this broker started.
     pub(super) end_at_start: i64,
-    /// The offset up to which the log was sent to the slave's address since this broker started.
+    /// How far this broker has sent its log to the slave's address since it started.
     pub(super) sent_before: i64,
 }
 
@@ -90,7 +90,7 @@ pub(super) fn start_offset(requested: i64, log: LogState) -> Result<i64, BadOffs
         _ if requested < first => Err(BadOffset::Deleted { requested, first }),
         // This broker did not have the slave's last bytes at its start, and has not sent them since. So they may be
         // messages that it lost in a crash. Offset 1 is always accepted: an empty mini-MQ slave requests it to get the
-        // whole log, whose first byte is always 0.
+        // whole log, and fills in the first byte, which is always 0.
         _ if requested > end_at_start.max(sent_before).max(1) => Err(BadOffset::MayHaveDiverged {
             requested,
             end_at_start,

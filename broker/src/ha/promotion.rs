@@ -27,7 +27,7 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout of a request to a name server. It is short, because a dead name server would delay the broker's start, and
 /// the other name servers have the same routes.
 const NAME_SERVER_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a master waits for its slave to catch up.
+/// How long a slave may take to catch up with its paused master during a handover.
 pub(crate) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the old master may be unreachable after it was told to step down. Releases up to 0.1.1 restart in order to
 /// step down.
@@ -69,7 +69,7 @@ struct PeerState {
 }
 
 impl Replication {
-    /// Does nothing on a master. `force` accepts the loss of messages or ACL users.
+    /// Promotes this slave, and does nothing on a master. `force` accepts the loss of messages or ACL users.
     pub(crate) async fn become_master(
         self: &Arc<Self>,
         force: bool,
@@ -206,8 +206,8 @@ impl Replication {
         Ok(handed_over)
     }
 
-    /// The timestamp for this promotion. If two brokers claim to be master, the later timestamp wins. So the result is
-    /// later than all known promotions, even if another broker's clock was ahead.
+    /// The timestamp for this promotion. If two brokers claim to be master, the later timestamp wins. The result is
+    /// therefore made later than all known promotions, in case another broker's clock was ahead.
     fn election_time(&self) -> i64 {
         let now = self.clock.now_ms();
         let epoch_state = self.store.log_store().epochs();
@@ -241,7 +241,7 @@ impl Replication {
         local_id: i64,
         elected_at_ms: i64,
     ) -> Result<(), String> {
-        // Replication has no address of the master, so this slave cannot catch up.
+        // Without the master's replication address, this slave cannot catch up.
         if self.master.places().is_none() {
             return Err(NO_MASTER.to_owned());
         }
@@ -347,8 +347,8 @@ impl Replication {
     }
 
     /// Waits until the master at `other` has asked this broker to become its slave, or the pause of sends expires. Only
-    /// a master that was promoted by command sends that request. Without it, this broker stays master and reports
-    /// `other` as a duplicate.
+    /// a master that was promoted by command asks. If no request comes, this broker stays master and reports `other` as
+    /// a duplicate.
     pub(crate) async fn wait_for_demotion(&self, other: &str) {
         let phase = || self.role.machine.lock().phase();
         while matches!(phase(), Phase::Paused { .. }) {

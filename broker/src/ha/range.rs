@@ -156,9 +156,9 @@ impl CopyStart {
         compare_len: i64,
     ) -> Result<Self, LogMismatch> {
         let from = first_offset_to_request(local, master, compare_len)?;
-        // If the range starts where the master's log does, it starts with a record header (`HEAD_LEN` bytes). A header
-        // identifies its record, so one equal header is proof enough. Elsewhere the range may start inside a message
-        // body, and bodies in unrelated logs can be equal, so a longer match is required.
+        // If the compared range starts where the master's log does, it starts with a record header (`HEAD_LEN` bytes).
+        // A header identifies its record, so one equal header is proof enough. Elsewhere the range may start inside a
+        // message body, and bodies in unrelated logs can be equal, so a longer match is required.
         let min_match_len = if from == master.first {
             HEAD_LEN
         } else {
@@ -181,7 +181,7 @@ impl CopyStart {
     ) -> Result<Self, LogMismatch> {
         let first = master.first;
         let end = master.end;
-        // The slave's log ends where the master's begins, or earlier, so there are no bytes to compare. Either the
+        // If the slave's log ends at or before the start of the master's, there are no bytes to compare. Either the
         // slave has been offline for long, or its log comes from an unrelated master. The logs are unrelated if they
         // have no epoch in common. But a master keeps only its last `MOST_EPOCHS` epochs, so if its list is full, it
         // may have dropped the common epoch.

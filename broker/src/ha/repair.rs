@@ -18,7 +18,7 @@ use super::{Replication, blocking};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const RETRY_BACKOFF: Duration = Duration::from_secs(2);
-/// Number of bytes verified when a slave connects. This is more than the slave receives at once.
+/// How many bytes of its own log a master verifies when a slave connects. This is more than the slave receives at once.
 const VERIFY_LEN: i64 = 2 << 20;
 /// How long a connecting slave waits for a repair. The wait is bounded, because a set that is short of replicas needs
 /// the slave more than the damaged record.
@@ -101,9 +101,9 @@ impl Replication {
                 RepairAction::Copy(copy) => {
                     may_block(|| internal::repair(&self.store, &part, &copy.patch))?;
                     tracing::warn!("{copy}");
-                    // The state `Waiting` means that the part was found while the store was open, so the consume queues
-                    // have its messages. Any other part was found by startup recovery, which built the queues without
-                    // them. Request a restart of the broker to add them, and wait for it.
+                    // A part in the state `Waiting` was found while the store was open, so the consume queues already
+                    // have its messages. Any other part was found at startup, and the queues were built without its
+                    // messages. Request a restart of the broker to add them, and wait for it.
                     if part.state != DamageState::Waiting {
                         tracing::warn!(
                             "this broker starts again to add the repaired messages to its queues"

@@ -72,7 +72,7 @@ pub(crate) struct RepairSources<'a> {
     config: &'a BrokerConfig,
     peers: &'a dyn Peers,
     store: &'a Store,
-    /// A broker that fails to answer is removed, so that it is not waited for again.
+    /// The members to ask for a copy. One that fails to answer is removed, so that it is not waited for again.
     addresses: BTreeSet<String>,
     /// The members that must all report having no copy before a part counts as lost. `None` while the list of members
     /// is incomplete.
@@ -102,8 +102,8 @@ fn configured_members(
         // The name servers may still list this master from before its start.
         routes.remove(&MASTER_ID);
         let in_sync = store.log_store().epochs()?.in_sync;
-        // The saved in-sync list may name a former master by its old id 0. Its new id is unknown, so only the number of
-        // routes can show that this member is back.
+        // The saved in-sync set may name a former master by its old id 0. That member's id as a slave is unknown, so
+        // only the number of routes can show that this member is back.
         let is_listed = |id: i64| id == MASTER_ID || routes.contains_key(&id);
         routes.len() >= in_sync.len().max(1)
             && in_sync.iter().all(|member| is_listed(member.broker_id))
@@ -263,8 +263,8 @@ impl<'a> RepairSources<'a> {
         let Some(mut run) = may_block(|| first_intact_run(&bytes, start, log.file_size())) else {
             return Ok(None);
         };
-        // The part lies beyond the local log's end, so the patch is appended. Include any damaged bytes before the
-        // intact records: recovery can skip a damaged record, but not an unwritten gap.
+        // If the part lies beyond the local log's end, the patch is appended to the log. Then include any damaged bytes
+        // before the intact records: recovery can skip a damaged record, but not an unwritten gap.
         if part.start >= log.max_offset().get() {
             run.start = 0;
         }
@@ -295,16 +295,16 @@ impl<'a> RepairSources<'a> {
                 return Ok(part.end);
             }
         }
-        // The logs may diverge within the part, where only their epochs can show it. The local epochs do not cover
-        // records beyond the local end.
+        // The logs may diverge within the part, where only their epochs can show it. Use the epochs unless the part
+        // extends beyond the local log's end, since the local epochs do not cover those records.
         if part.end <= local_end.get() {
             let remote_log = (&remote.epochs[..], PhysicalOffset(remote.range.end));
             if let Some(point) = common_point((&epochs_of(self.store), local_end), remote_log) {
                 return Ok(point.get());
             }
         }
-        // As a last resort, compare the bytes of three ranges, since one of them may be undamaged locally. They are the
-        // bytes before the part (if the part ends the log), the part's head, and the rest of the part.
+        // As a last resort, compare three ranges of bytes, in the hope that one is undamaged locally. The ranges are
+        // the bytes before the part (if the part ends the log), the part's head, and the rest of the part.
         let before = is_tail.then(|| part.start - HEAD_LEN..part.start);
         let head = head_at(part.start);
         let rest = head.end..part.end.min(part.start + LONGEST_LOG_READ);

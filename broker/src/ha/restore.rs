@@ -2,10 +2,10 @@
 //! slave.
 //!
 //! With `ASYNC_FLUSH`, a `SYNC_MASTER` acknowledges messages once its slaves have them, so a power cut can remove
-//! acknowledged messages from its own log. If it just went on, the slaves would truncate their logs to match. So at
-//! first it neither accepts messages nor replicates. Each slave that connects makes an *offer*, a description of its
-//! log, and the master copies from the best one. The roles on that connection are reversed, so a `MasterLog` here
-//! describes a slave's log.
+//! acknowledged messages from its own log. If the master just went on, the slaves would truncate their logs to match.
+//! So at first the master neither accepts messages nor replicates. Each slave that connects makes an *offer*, a
+//! description of its log, and the master copies from the best one. The roles on that connection are reversed, so a
+//! `MasterLog` here describes a slave's log.
 //!
 //! With `minInSyncReplicas` above 1, the master waits until a slave of its last in-sync set connects. Otherwise it
 //! continues alone after a timeout.
@@ -50,8 +50,8 @@ pub(crate) struct RestoreOffers {
 /// Returns the sort key of an offer: its last epoch and its end offset. The epoch counts first, because a longer log of
 /// an older epoch ends with messages that were never acknowledged.
 ///
-/// `local` is (the master's epochs, its log end). Returns `None` unless the master's log is a proper prefix of the
-/// slave's.
+/// `local` has the master's epochs and the end of its log. Returns `None` unless the master's log is a proper prefix of
+/// the slave's.
 fn rank_offer(local: (&[Epoch], PhysicalOffset), slave_log: &MasterLog) -> Option<(i64, i64)> {
     let end = PhysicalOffset(slave_log.end);
     let extends_local_log =
@@ -207,7 +207,8 @@ impl Replication {
             }
             Ok(write(Frame::StepDown).await?)
         };
-        // Closing with unread acknowledgements would reset the connection before the master has read everything.
+        // Keep reading the master's acknowledgements. Closing a socket with unread data would reset the connection
+        // before the master has read everything.
         let acknowledgements = async { while frames.next(&mut reading, TIMEOUT).await.is_ok() {} };
         tokio::join!(sending, acknowledgements).0
     }

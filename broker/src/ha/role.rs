@@ -36,7 +36,7 @@ use minimq_store::Beginning;
 use super::master::MasterAddresses;
 use super::role_files::AssignedRole;
 
-/// A master that has stepped down asks not to be elected for this long, unless another one is elected sooner.
+/// A master that has stepped down asks not to be elected for this long, or until another broker is elected.
 const REELECTION_BACKOFF: Duration = Duration::from_secs(2);
 
 /// The master and the in-sync set, as the name servers have committed them through Raft.
@@ -53,8 +53,8 @@ pub(crate) struct CommittedSetState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
     Following,
-    /// This broker was elected, and waits until the lease that it granted the old master expires. `is_clean`: this
-    /// broker was in sync.
+    /// This broker was elected, and waits until the lease that it granted the old master expires. `is_clean` is true if
+    /// this broker was in sync.
     Elected {
         is_clean: bool,
     },
@@ -91,12 +91,12 @@ pub(crate) enum Event {
         successor_address: String,
     },
     Resume,
-    /// A command makes this master a slave. `after_pause`: the successor has caught up during a pause.
+    /// A command makes this master a slave. `after_pause` is true if the successor has caught up during a pause.
     Yield {
         role: AssignedRole,
         after_pause: bool,
     },
-    /// A command makes this slave master. `is_clean`: it has all that its master had.
+    /// A command makes this slave master. `is_clean` is true if it has its master's whole log.
     Promote {
         role: AssignedRole,
         is_clean: bool,
@@ -144,8 +144,8 @@ pub(super) struct RoleMachine {
     id: i64,
     uses_elections: bool,
     phase: Phase,
-    /// Identifies the election that gave this broker its role: by its epoch, or with configured roles by the time of
-    /// the promotion. 0: none.
+    /// Identifies the change that gave this broker its role. It is the epoch of the election or, with configured roles,
+    /// the time of the promotion. It is 0 if there is none.
     term: i64,
     /// The newest epoch that this broker has seen, including before its last restart.
     newest_epoch: i64,
@@ -281,7 +281,7 @@ impl RoleMachine {
         let is_newer =
             (committed.epoch, committed.version) > (self.committed.epoch, self.committed.version);
         // A broker that has restarted or stepped down since its election does not resume that epoch. Its heartbeats
-        // carry no epoch, so the name servers hold a new election.
+        // then carry no epoch, so the name servers hold a new election.
         let is_epoch_used = self.elects_this_broker(committed)
             && committed.epoch != self.term
             && committed.epoch <= self.newest_epoch;
@@ -344,8 +344,8 @@ impl RoleMachine {
                 self.declines_election_until = now + REELECTION_BACKOFF;
                 vec![Action::Demote]
             }
-            // A success would tell the new master that the old one has stopped. A slave cannot promise that, so it
-            // refuses. The new master then waits until the lease that it granted has expired.
+            // The new master would take a success to mean that the old master has stopped. A slave cannot promise that,
+            // so it refuses. The new master then waits until the lease that it granted has expired.
             (_, Event::Replaced { .. }) if !self.is_master() => {
                 return Err("this broker is a slave");
             }
@@ -378,12 +378,12 @@ impl RoleMachine {
     ///
     /// A power cut can destroy messages that this broker has acknowledged (`is_intact` is false). The name servers may
     /// then elect it because of a heartbeat from before the power cut, although another broker still has those
-    /// messages. If they knew of the loss, they would elect it only as a last resort, as the sole member of the in-sync
-    /// set. So a larger in-sync set shows that they did not know.
+    /// messages. If they knew of the loss, they would elect this broker only as a last resort, and make it the sole
+    /// member of the in-sync set. So a larger in-sync set shows that they did not know.
     fn is_elected_on_stale_heartbeat(&self, committed: &CommittedSetState) -> bool {
-        // Whatever its in-sync set, the first election after a start may have been decided before the loss and only
-        // committed later. There are two exceptions. Nothing was acknowledged before epoch 1. And if a new generation
-        // has begun since the start, an operator has accepted a loss.
+        // The first election of this broker after a start is suspect whatever its in-sync set: it may have been decided
+        // before the loss, and only committed later. Epoch 1 is exempt, because nothing was acknowledged before it. So
+        // is a generation that began since the start, because an operator has then accepted a loss.
         let known_epoch = self.committed.epoch;
         let is_forced = known_epoch > 0 && generation(committed.epoch) > generation(known_epoch);
         let may_predate_loss = !self.has_declined_for_loss && committed.epoch > 1 && !is_forced;

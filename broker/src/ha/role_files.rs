@@ -57,7 +57,7 @@ pub(crate) enum RoleError {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct AssignedRole {
-    /// Time of the election, ms since 1970. Of two masters, the later one wins.
+    /// Time of the promotion, ms since 1970. Of two masters, the one promoted later wins.
     pub(crate) elected_at_ms: i64,
     pub(crate) role: BrokerRole,
     pub(crate) id: i64,
@@ -182,8 +182,8 @@ pub(crate) struct RoleFiles {
 impl RoleFiles {
     /// Loads the assigned role, if any. If the name servers elect the master, the role file is deleted instead.
     ///
-    /// Call this before the assigned role is applied to `config`. The file is deleted once it matches the role in
-    /// `config`.
+    /// Call this before the assigned role is applied to `config`. The file is deleted if it matches the role in
+    /// `config`, so a later call would delete a file that is still needed.
     ///
     /// # Errors
     /// When the file is unreadable or invalid, or the store belongs to another set.
@@ -244,7 +244,7 @@ impl RoleFiles {
     /// soon as it is suspected of failing.
     ///
     /// That is safe only for a `SYNC_MASTER` with `minInSyncReplicas` above 1. Wrongly replacing an `ASYNC_MASTER`
-    /// would lose messages. And with a lower minimum, quickly dropping a slave could leave a single copy.
+    /// would lose messages. And with a minimum of 1, quickly dropping a slave could leave a single copy of the log.
     pub(crate) fn fails_over_quickly(&self, config: &BrokerConfig) -> bool {
         config.fails_over_quickly_as(self.role_as_master())
     }
