@@ -55,7 +55,7 @@ pub fn restore_archive(
         .and_then(|()| broker.catalog.drop_fence_if_restored())
         .and_then(|()| Handle::current().block_on(broker.archiver.restore(inventory, report)))
         // Messages from a backup may have been stored under a longer retention time, which they should keep. Record
-        // that now, because the next start can no longer tell that the store comes from a backup.
+        // that retention time now, because the next start can no longer tell that the store comes from a backup.
         .and_then(|()| broker.log.write_expiry_edits())
         // Record a fork now for the same reason: running consumers may have read messages that this store lacks.
         .and_then(|()| {

@@ -8,7 +8,7 @@ use minimq_archive::{LowWatermark, QueueRange, Segment};
 use crate::change::{Change, Decoder, Encoder};
 
 /// Identifies the archive that the table describes. An archive has a *marker*, an object with its owner's id. A broker
-/// set may write to the archive only if the marker holds this id.
+/// set may write to the archive only if the marker holds this `id`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ArchiveOwner {
     pub id: u64,
@@ -20,7 +20,7 @@ pub struct ArchiveOwner {
 pub enum Ownership {
     /// The id is chosen, but the marker is possibly not written yet.
     Claimed = 0,
-    /// The marker is written, so a storage location without it is the wrong one.
+    /// The marker is written. If `archiveLocation` has no marker, it points to the wrong place.
     Marked = 1,
     /// This store was restored from a backup. The broker that was backed up may still be using the archive.
     Restored = 2,

@@ -31,8 +31,8 @@ pub enum Change {
     Topic(DataVersion, FullTopic),
     /// A topic is deleted, together with all groups' offsets in it and all of its messages before this record.
     TopicDeleted(DataVersion, String),
-    /// Raises a topic's low watermark, below which its messages are expired or purged. A watermark with log offset 0
-    /// instead removes the watermark, after the topic's deletion.
+    /// Raises a topic's low watermark, below which its messages are expired or purged. After a topic's deletion, this
+    /// change with log offset 0 removes its watermark.
     LowWatermarkRaised(String, LowWatermark),
     /// Changes what decides when messages expire: the retention periods, or the corrections for a wrong clock.
     Expiry(ExpiryEdit),
@@ -65,8 +65,8 @@ pub enum Change {
         group: String,
         topic: Option<String>,
     },
-    /// Records that a group seemed new, and so has started after a topic's first message. If the group turns out to
-    /// have read the topic at other brokers already, it is rewound. A second `LateStart` then removes the entry.
+    /// A group seemed new, and so was allowed to skip a topic's oldest messages. If it turns out to have read the topic
+    /// at other brokers already, its offsets are rewound. A second `LateStart` then removes the record of the first.
     LateStart(LateStart),
     /// A group no longer subscribes to a topic for which it has offsets, or subscribes to it again.
     DroppedTopic(DroppedTopic),
@@ -93,11 +93,11 @@ pub enum Change {
         level: i32,
         next: i64,
     },
-    /// The transactions whose first half messages have these queue offsets have ended.
+    /// These transactions have ended. Each is identified by the queue offset of its original half message.
     TransactionsEnded(Range<i64>),
     /// A delayed or transactional message is delivered by appending a copy of it to the log, and the journal records
-    /// that delivery later. This marker says that copies with an unrecorded delivery may follow, so a new master must
-    /// scan for them.
+    /// that delivery later. This marker says that such copies may follow in the log, so a new master must scan the log
+    /// for them to avoid delivering them again.
     CopiesFollow,
     /// Cancels `CopiesFollow`: the journal now records the delivery of all earlier copies.
     CopiesRecorded,

@@ -1,6 +1,6 @@
-//! Backward-compatible encoding for newer kinds of `Change`. Each is disguised as a change of an older kind, under
-//! a reserved name that no real group, topic or filter can have. Earlier releases apply such a change harmlessly,
-//! whereas an unknown kind would make them abandon the journal.
+//! Backward-compatible encoding for newer kinds of `Change`. Each is stored as a change of an older kind, under a
+//! reserved name that no real group, topic or filter can have. Earlier releases apply such a change harmlessly, whereas
+//! an unknown kind would make them abandon the journal.
 //!
 //! These encodings are released and must not change. Any further change that readers may ignore should be a
 //! [`Change::Optional`], once no replica can still run 0.1.4.
@@ -12,8 +12,8 @@ use crate::change::Change;
 use crate::expiry_change::ExpiryEdit;
 use crate::group_change::{DroppedTopic, Fork, Jumps, LateStart, Seek};
 
-/// The reserved group whose offsets encode `QueueEnds`. In the snapshots of some earlier releases, the last change
-/// deletes this group's offsets again.
+/// The reserved group whose offsets encode `QueueEnds`. A snapshot then deletes this group's offsets again, because an
+/// earlier release would keep them as real offsets.
 pub const QUEUE_ENDS_GROUP: &str = "minimq.queueEnds";
 /// Each of these reserved groups stands for one kind of change, which is stored as an `OffsetsDeleted` of that group.
 const LATE_START_GROUP: &str = "minimq.lateStart";
@@ -25,7 +25,7 @@ const FORK_GROUP: &str = "minimq.fork";
 const EXPIRY_PREFIX: &str = "minimq.expiry ";
 /// `ArchiveEdit::Purged` is stored as a `LowWatermarkRaised` whose topic name has this suffix.
 const PURGED_SUFFIX: &str = ".purged";
-/// `Skipped` and `Regained` are stored as an `ArchiveEdit::Deleted` whose topic name has this suffix.
+/// `ArchiveEdit::Skipped` and `Regained` are stored as an `ArchiveEdit::Deleted` whose topic name has this suffix.
 const LOST_SUFFIX: &str = ".lost";
 
 /// The change to store instead of `change`. `None` if `change` is stored as it is.

@@ -2,8 +2,8 @@
 //!
 //! Say a broker's clock is a week behind, and is then set right. A message stored a minute ago now looks a week old,
 //! and would expire prematurely. A `Correction` prevents that: it says that the timestamps in a range of the commit log
-//! may be up to a week too early. Timestamps in that range that were right would be shifted too, possibly into the
-//! future. So a correction also has an upper bound for the shifted time.
+//! may be up to a week too early. Some timestamps in that range may be right, and adding a week could move them into
+//! the future. So a correction also has an upper bound for the shifted time.
 
 use std::ops::Range;
 

@@ -9,8 +9,8 @@ pub struct RetentionPeriod {
     /// The end offset of that part of the log; `OPEN` for the last part.
     pub end_offset: i64,
     pub hours: i64,
-    /// Whether an admin request set this retention, as opposed to the configuration. If so, only another request can
-    /// lower it.
+    /// Whether this retention time came from an admin request, and not from the configuration. If so, only another
+    /// request can lower it.
     pub is_set_by_admin: bool,
 }
 

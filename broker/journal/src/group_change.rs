@@ -36,13 +36,13 @@ impl DroppedTopic {
     }
 }
 
-/// A group that seemed new, and so has started after the first message of a topic.
+/// A group that seemed new, and so was allowed to skip the oldest messages of a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LateStart {
     pub topic: String,
     pub group: String,
-    /// When the group started. Never `None` in the table: a change with `None` removes the entry, after
-    /// the group has been rewound.
+    /// When the group started. `None` only in a change that removes the table's entry, after the group's offsets have
+    /// been rewound.
     pub at_ms: Option<i64>,
     /// The other broker sets that have confirmed that the group is new: it had not read the topic there by `at_ms`.
     pub confirming_sets: BTreeSet<String>,

@@ -1,7 +1,7 @@
 //! The *origin* of a record says why the broker itself has written it.
 //!
-//! When the broker delivers a waiting message, or moves it by copying it to the end of the log, the new record names
-//! the original.
+//! When the broker delivers a waiting message, or moves it to keep it waiting, it appends a copy to the log. The copy's
+//! origin identifies the original record.
 //!
 //! The origin is stored as a negative number in the record's field `preparedTransactionOffset`. Unlike a property, that
 //! field cannot be set by a producer, and is not copied when a consumer republishes a message. Non-negative values keep
@@ -15,8 +15,8 @@ use crate::change::Change;
 /// In the origin of a delayed message, this many low bits of the value hold the level.
 const LEVEL_BITS: u32 = 16;
 
-/// Why the broker wrote a record. A transaction is identified by the queue offset of its first half message, even after
-/// that message has been copied.
+/// Why the broker wrote a record. A transaction is identified by the queue offset of its original half message, even
+/// after that message has been moved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin {
     Journal,
@@ -98,8 +98,8 @@ impl Origin {
     }
 }
 
-/// The queue offset that identifies the transaction of `half`: that of the original if `half` is a copy, otherwise its
-/// own.
+/// The queue offset that identifies the transaction of `half`. If `half` is a copy, this is the offset of the original
+/// half message.
 pub fn first_half_offset(half: &MessageView) -> i64 {
     match Origin::of(half) {
         Some(Origin::ContinuesTransaction(first)) => first,

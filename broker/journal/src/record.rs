@@ -17,7 +17,8 @@ pub enum RecordKind {
     SnapshotPart = 1,
     /// Ends an ordinary snapshot: replaying the earlier records would give the same tables.
     SnapshotEnd = 2,
-    /// Ends a snapshot of tables that did not come from the log, such as imported files. Every broker has to load it.
+    /// Ends a snapshot of tables that did not come from the log, such as imported files. Replaying the earlier records
+    /// would not give these tables, so every broker has to load it.
     ReplacingSnapshotEnd = 3,
 }
 

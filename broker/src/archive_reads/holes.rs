@@ -142,7 +142,7 @@ impl ArchiveReads {
             }
             Some(_) => {
                 // The gap is a hole if it has more messages than were counted as lost. If no message follows the gap,
-                // its size is unknown, and it is a hole only if `skipped_to` is not set.
+                // its size is unknown, and it counts as a hole only if `skipped_to` is 0.
                 let block = reader
                     .block_from(topic, position.queue_id, position.offset)
                     .await?;

@@ -274,8 +274,8 @@ impl Archive for ArchiveReads {
         let segments = &self.archived.segments(name);
         let topic = self.unexpired(name, segments);
         // The time precedes the whole archive, so the answer is the queue's start and needs no storage request. That
-        // matters during a storage outage. A new consumer uses this query to learn whether a queue began after some
-        // time. If the query fails, the consumer starts at the queue's end.
+        // matters during a storage outage: a new consumer makes this query to learn whether a queue began after a given
+        // time, and would skip to the queue's end if the query failed.
         if topic
             .segments
             .first()

@@ -31,9 +31,9 @@ impl ArchiveReads {
         likely_topic: Option<&str>,
     ) -> Result<Option<MessageView>, ReadError> {
         if let Some(message) = message_at(store, log_offset)? {
-            // A broker that accepted messages before its archive was restored has reused log offsets, so one offset can
-            // denote both a local and an archived message. Return the archived one if the local message is not of
-            // `likely_topic`, and that topic's restored range covers the offset.
+            // If a broker lost its store and accepted messages before `--restore-archive` ran, it has reused log
+            // offsets. One offset can then denote both a local and an archived message. Return the archived one if the
+            // local message is not of `likely_topic`, and that topic's restored range covers the offset.
             let restored_topic = likely_topic
                 .filter(|topic| *topic != message.topic() && self.replaces(topic, log_offset));
             if let Some(topic) = restored_topic

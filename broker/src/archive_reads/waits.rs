@@ -1,6 +1,6 @@
 //! Lets synchronous code block on a read of the archive, with a thread limit and a circuit breaker. The broker's
-//! metadata writes need threads from the same blocking pool, so a stalled archive may occupy only a few of them, and
-//! only briefly.
+//! metadata writes need threads from the same blocking pool, so reads of a stalled archive must not occupy many of
+//! those threads, or for long.
 
 use std::io;
 use std::pin::{Pin, pin};
@@ -19,8 +19,8 @@ use super::ARCHIVE_READ_TIMEOUT;
 
 /// An eighth of the runtime's blocking pool.
 const MAX_BLOCKED_THREADS: usize = 64;
-/// If the archive has answered no read at all during a timeout, uncached reads fail at once for this long, or until it
-/// answers again.
+/// If a read times out and the archive has answered no other read meanwhile, uncached reads fail at once for this long,
+/// or until the archive answers again.
 const FAIL_FAST_PERIOD: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]

@@ -43,7 +43,7 @@ impl Archiver {
         self.confirm_leading().await?;
         self.run_blocking(move |archiver| archiver.wait_until_readable(log_end))
             .await?;
-        // If this store comes from a backup, record that in the journal first. A master ignores the offset argument.
+        // If this store comes from a backup, record that in the journal first. Only a slave uses the argument.
         self.run_blocking(|archiver| archiver.record_restore(i64::MAX))
             .await?;
         let has_marker = self.read_marker().await?.is_some();
@@ -54,8 +54,8 @@ impl Archiver {
         if !has_marker && archived_end.is_none() && self.archived.owner().is_none() {
             return Ok(adopted);
         }
-        // The journal does not say that this set has ever owned the archive, and the objects reach beyond this commit
-        // log, so another log has produced them.
+        // The journal does not record this set as the owner, and the segments reach beyond the end of this commit log.
+        // So they come from another log.
         if self.is_list_lost() && archived_end > Some(self.log.end()) {
             return Err(Refusal::error(format!(
                 "{place} has segments of another log. To get their messages, stop this broker and run `mqbroker \
@@ -125,7 +125,7 @@ impl Archiver {
     }
 
     /// Waits until the commit log is readable up to `end`. A newly started master hides the end of its log until a
-    /// slave has it. Lost objects could not be uploaded again from the hidden part, so their messages would be recorded
+    /// slave has it. Adoption could not rebuild missing segments from that hidden part, and would record their messages
     /// as lost.
     fn wait_until_readable(&self, end: PhysicalOffset) -> Result<(), Refusal> {
         if self.store.dispatcher().wait_for(end, DISPATCH_TIMEOUT)
@@ -140,8 +140,8 @@ impl Archiver {
 
     /// Writes the owner marker, which fences any other owner. Returns the owner id to record in the journal.
     pub(super) async fn put_marker(&self) -> Result<u64, Refusal> {
-        // Keep the journal's owner id only if the marker has it. Otherwise choose a new id. This broker may have been
-        // restored from a backup. The original broker then has the same id, and would not be fenced.
+        // Keep the journal's owner id only if the marker has it. Otherwise choose a new id: if this broker was restored
+        // from a backup, the original broker has the journal's id too, and a marker with that id would not fence it.
         let owner = self.archived.owner().filter(|_| self.has_seen_own_marker());
         let id = owner.map_or_else(new_owner_id, |owner| owner.id);
         self.with_timeout(SHORT_TIMEOUT, self.storage()?.create())

@@ -36,8 +36,8 @@ impl Archiver {
         (last.to > self.log.tables().low_watermarks.log_offset(topic)).then_some(*last)
     }
 
-    /// The next offset of each queue after a segment. If the segment is missing or damaged, these are the start offsets
-    /// of the next segment. If there is no next segment either, they are the queue ends in the topic's entry.
+    /// The next offset of each queue after a segment. If the segment is missing or damaged, uses the start offsets of
+    /// the next segment instead. If no segment follows, uses the queue ends in the topic's entry.
     async fn offsets_after(
         &self,
         topic: &str,
@@ -58,7 +58,8 @@ impl Archiver {
             .collect())
     }
 
-    /// Works even if the topic has no retention time of its own (`reserve.time`), or if segments are damaged.
+    /// Expires the topic's old segments. This works even if the topic has no retention time of its own
+    /// (`reserve.time`), or if segments are damaged.
     pub(super) async fn raise_low_watermark(self: &Arc<Self>, topic: &str) -> Result<(), Refusal> {
         // Do nothing until this broker has the current catalog, which may have a longer retention time.
         if !self.log.catch_up.is_current() {

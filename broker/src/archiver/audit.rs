@@ -18,7 +18,8 @@ use super::rounds::{Backoff, Job};
 
 const AUDIT_INTERVAL: Duration = Duration::from_secs(3600);
 const MIN_BACKOFF: Duration = Duration::from_secs(1);
-/// The backoff is this multiple of the failed audit's duration, because nothing is uploaded during an audit.
+/// A failed audit is retried after this multiple of its duration. Nothing is uploaded during an audit, so retries must
+/// leave time for uploads.
 const BACKOFF_FACTOR: u32 = 10;
 /// The placeholder topic under which a failure of the object listing is reported.
 const ALL_TOPICS: &str = "";
@@ -43,7 +44,7 @@ impl Archiver {
             || !faults.is_subset(&audit.known_faults);
         // Forget repaired faults, so that their return counts as new.
         audit.known_faults.retain(|fault| faults.contains(fault));
-        // A new master's consume queues may still be incomplete.
+        // On a new master, postpone the audit until the consume queues are complete.
         if !is_due || self.log.awaits_messages() {
             return Ok(());
         }
@@ -109,9 +110,8 @@ impl Archiver {
         }
     }
 
-    /// Records the topics that have only a manifest in the archive, and do not exist at this broker. If such a topic
-    /// was deleted during an outage of the archive, its manifest does not record the deletion yet, and the expiry task
-    /// updates it.
+    /// Records the topics that have only a manifest in the archive, and do not exist at this broker. Such a topic may
+    /// have been deleted during an outage of the archive. The expiry task then writes the deletion into its manifest.
     ///
     /// A topic that still has segments is left alone: the store may come from a backup taken before the topic was
     /// created.

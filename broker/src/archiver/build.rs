@@ -80,8 +80,9 @@ impl Archiver {
         buffers
             .iter()
             .try_for_each(|buffer| buffer.cursor.check(reader))?;
-        // An entry was repaired, so give up this attempt. The entry's wrong log offset may have made the merge skip a
-        // message inside `log_range`. Later segments start after that range, so the message would never be archived.
+        // An entry was repaired, so give up this attempt. The entry's wrong log offset may have made `fill_buffers`
+        // skip a message inside `log_range`. Later segments start after that range, so the message would never be
+        // archived.
         if reader.corrected_entries() != repairs_before {
             return Err(Refusal::error(
                 "damaged queue entries have been corrected meanwhile",

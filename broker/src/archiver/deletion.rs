@@ -1,5 +1,5 @@
-//! Deletes the objects of retired segments. If that fails, a segment stays retired and is retried with its topic's next
-//! batch.
+//! Deletes the objects of retired segments. If a deletion fails, the segment stays retired, and a later round tries
+//! again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// Ranges beyond this number are discarded, to keep the manifest small.
+/// The most ranges that are kept, in all queues together. Further ranges are discarded, to keep the manifest small.
 const MAX_RANGES: usize = 5_000;
 
 /// Consecutive offsets of one queue.

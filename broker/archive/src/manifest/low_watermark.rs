@@ -15,8 +15,8 @@ pub struct LowWatermark {
 }
 
 impl LowWatermark {
-    /// The lowest valid value of `below`, since 0 means "no low watermark". This value hides no message, because the
-    /// record at log offset 0 belongs to the journal.
+    /// The lowest valid value of `below`, since 0 means "no low watermark". It hides only the record at log offset 0,
+    /// which is a journal record and not a message.
     pub const LOWEST: i64 = 1;
 
     /// Splits the low watermark into one or more parts with at most `max_queues` queues each, because the broker stores

@@ -34,10 +34,10 @@ pub struct TopicManifest {
     pub gone_below: i64,
     /// The archived offsets, by queue id.
     pub queues: BTreeMap<i32, Range<i64>>,
-    /// The first and the last segment above the low watermark. They are recorded so that their loss is noticed. The
-    /// loss of any other segment leaves a visible gap.
+    /// The first and the last segment above the low watermark. A restore notices any other missing segment by the gap
+    /// between its neighbours, but needs this field to notice that one of these two is missing.
     pub boundary_segments: Vec<Segment>,
-    /// Messages below this log offset are not uploaded any more.
+    /// The broker has given up uploading the messages below this log offset.
     pub skipped_to: i64,
     /// How many messages are counted as lost.
     pub lost: i64,
@@ -46,8 +46,8 @@ pub struct TopicManifest {
     /// Expired segments are deleted only after a grace period. An entry `(offset, time)` means that the segments up to
     /// that log offset expired at least `time` ago.
     pub expired: BTreeMap<i64, Duration>,
-    /// When a broker takes over the archive, it may leave some of the previous owner's segments unused. The key is the
-    /// upload id of such a segment. The value is the log offset at which the new owner's list of segments ended.
+    /// The previous owner's segments that this broker left unused when it took over the archive. The key is a segment's
+    /// upload id. The value is the log offset at which this broker's list of segments ended at the takeover.
     pub abandoned: BTreeMap<u64, i64>,
 }
 

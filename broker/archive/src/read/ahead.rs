@@ -32,7 +32,8 @@ struct Stream {
     is_prefetched: bool,
 }
 
-/// Streams, keyed by the hash of topic, queue id and the offset after the stream's current block.
+/// The streams. Consumers are not identified, so a stream is found by its position: the key is a hash of the topic, the
+/// queue id and the offset after the stream's current block.
 #[derive(Default)]
 pub(super) struct Streams(HashMap<u64, Stream>);
 

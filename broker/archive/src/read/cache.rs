@@ -113,7 +113,7 @@ impl<T> Cache<T> {
         self.state.lock().find(key)
     }
 
-    /// Also returns a `Claim` if the part is neither cached nor loading.
+    /// Returns the part. If it is neither cached nor loading, also returns a `Claim`, and the caller must then load it.
     pub(super) fn find_or_claim(self: &Arc<Self>, key: Key) -> (Part<T>, Option<Claim<T>>) {
         let mut state = self.state.lock();
         if let Some(part) = state.find(key) {

@@ -1,5 +1,5 @@
-//! Finds out why the archive has no message at a queue offset. Either no segment covers the offset (a *gap*), or its
-//! segment has left the message out as damaged.
+//! Finds out why the archive has no message at a queue offset. Either no segment covers the offset (a *gap*), or the
+//! message was damaged and so was left out of its segment.
 //!
 //! For example, segment A has a queue's offsets 0..10, B has none, and C has 15..20. For offset 12, `gap_at` finds C,
 //! which starts too late. The index of its predecessor B says that the queue ended at 10. Offset 9 is in A, so the gap

@@ -26,9 +26,10 @@ use crate::segment::{Block, Index, Segment};
 use crate::storage::Storage;
 
 const MAX_RUNNING: usize = 32;
-/// Read-ahead stops at this many outstanding requests, which leaves permits for readers that are waiting.
+/// Read-ahead stops at this many outstanding requests, so that the rest of `MAX_RUNNING` stays free for blocks that are
+/// needed now.
 const MAX_RUNNING_AHEAD: usize = 24;
-/// Limit for one segment, so that a stalled segment leaves permits for the others.
+/// Limit for one segment, so that a stalled segment cannot hold up the reads of other segments.
 const MAX_RUNNING_PER_SEGMENT: usize = 24;
 /// How long `open_promptly` waits for a segment's index. Its caller, a binary search over segments, then tries another
 /// segment.
@@ -250,8 +251,8 @@ impl Loader {
         self.blocks.find(key).unwrap_or_else(|| {
             if self.spill_containing(key).is_none() {
                 self.thrashing.lock().record_miss(key, offset);
-                // The spill file is normally sized by the number of consumers that read-ahead tracks. Read-ahead
-                // forgets consumers that pull rarely, so its count may be too low. Request the maximum size instead.
+                // The spill file is normally sized by the number of consumers that read-ahead tracks. That number may
+                // be too low, because read-ahead forgets consumers that pull rarely. So ask for the maximum size here.
                 if self.is_thrashing() {
                     self.activate_spill(usize::MAX);
                 }
@@ -296,7 +297,7 @@ impl Loader {
         part
     }
 
-    /// There is one claim for each block, from number `first` on.
+    /// Downloads consecutive blocks with one request, from number `first` on. `claims` has one claim for each block.
     fn download(self: &Arc<Self>, opened: &OpenSegment, first: usize, claims: Vec<Claim<Block>>) {
         let numbers = first..first + claims.len();
         let id = opened.id;

@@ -36,7 +36,7 @@ pub struct Topic<'a> {
     pub segments: &'a [Segment],
 }
 
-/// Reads an archive through caches. A failure is always an error, never "not found".
+/// Reads an archive through caches. A read that fails returns an error, and never `None` or an empty result.
 ///
 /// Any thread may poll the reader's futures. A read that needs only cached data is ready at the first poll. Dropping a
 /// future does not cancel its downloads, so a caller that must not wait can poll once, and try again later.
@@ -60,8 +60,8 @@ impl fmt::Debug for Reader {
 }
 
 impl Reader {
-    /// Creates a reader that caches up to `cache_bytes` of blocks, and 10 MiB of offset and key indexes. Must be called
-    /// within a tokio runtime.
+    /// Creates a reader that caches up to `cache_bytes` of blocks, and 10 MiB of indexes and key table pages. Must be
+    /// called within a tokio runtime.
     #[must_use]
     pub fn new(storage: Storage, cache_bytes: usize) -> Self {
         Self::with_spill(storage, cache_bytes, None)
@@ -156,7 +156,8 @@ impl Reader {
     }
 
     /// Finds the first segment, from position `low` on, in which a queue ends after `offset`. Returns the segment with
-    /// its position in the list. The binary search bypasses unreadable segments, unless they may contain the offset.
+    /// its position in the list. An unreadable segment makes the binary search fail only if that segment may contain
+    /// the offset.
     async fn first_ending_after(
         &self,
         topic: Topic<'_>,
@@ -173,8 +174,7 @@ impl Reader {
             } else if opened.index.starts_at_or_before(queue_id, offset) {
                 return Ok(Some((position, opened)));
             } else {
-                // The queue has no record here at or before `offset`, so it may end after `offset` in an earlier
-                // segment too.
+                // This segment has no record of the queue at or before `offset`, but an earlier one may have.
                 high = position;
                 found = Some((position, opened));
             }

@@ -16,13 +16,13 @@ use tokio::runtime::Handle;
 use super::cache::Key;
 use crate::segment::{BLOCK_LENGTH, Block, BlockInfo};
 
-/// A block plus slack, as compression slightly expands random bytes. Longer blocks need no caching: they hold a single
-/// record, which one pull consumes.
+/// Room for a compressed block, which is slightly longer than `BLOCK_LENGTH` if its bytes are random. A block that does
+/// not fit needs no caching: it holds a single record, which one pull consumes.
 const SLOT_LENGTH: usize = BLOCK_LENGTH + 4096;
 const MAX_SLOTS: usize = 4096;
 /// Slots for each sequential reader, so that fast readers do not immediately overwrite the blocks of slow ones.
 const SLOTS_PER_READER: usize = 4;
-/// The file is closed after a period in which it was not needed.
+/// The file is closed once it has not been needed for this long.
 const IDLE_PERIOD: Duration = Duration::from_secs(60);
 
 /// Where a reader may keep blocks on a local disk.

@@ -18,7 +18,8 @@ pub struct Entry {
     start_in_block: u32,
 }
 
-/// One or more records in ascending queue offset. A skipped offset had no intact message when it was archived.
+/// One or more records, sorted by queue offset. An offset is absent if its message was missing or damaged when the
+/// block was written.
 #[derive(Debug)]
 pub struct Block {
     records: Bytes,

@@ -9,7 +9,7 @@ use super::keys::{KEY_ENTRY_LENGTH, PageInfo};
 use super::{MAGIC, SIGNATURE_LENGTH, Segment, VERSION, signature};
 use crate::storage::Storage;
 
-/// Checksum, length of the index, magic and version.
+/// The trailer consists of the index's checksum and length, `MAGIC` and `VERSION`.
 const TRAILER_LENGTH: usize = 16;
 /// Enough for a million blocks. Limits how much is read if the trailer is damaged.
 const MAX_INDEX_LENGTH: u32 = 80 << 20;
@@ -120,7 +120,7 @@ impl Index {
                 .partition_point(|block| block.queue_id <= queue_id)
     }
 
-    /// Whether a queue has a record here at or before an offset.
+    /// Whether this segment has a record of the queue at or before `offset`.
     pub(crate) fn starts_at_or_before(&self, queue_id: i32, offset: i64) -> bool {
         let first = self.blocks[self.blocks_from(queue_id, 0)].first();
         first.is_some_and(|block| block.first_offset <= offset)

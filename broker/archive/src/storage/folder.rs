@@ -40,8 +40,8 @@ fn create_subfolder(folder: &Path) -> io::Result<()> {
     }
 }
 
-/// Gives a `NotFound` error another kind and an explanation. Callers take `NotFound` to mean that one object is lost,
-/// but here the whole folder is gone, perhaps only unmounted.
+/// Replaces a `NotFound` error with one that says that the folder is gone, perhaps only unmounted. Callers would take
+/// `NotFound` to mean that one object is lost.
 fn explain_missing_folder(error: io::Error) -> io::Error {
     match error.kind() {
         io::ErrorKind::NotFound => {

@@ -7,7 +7,7 @@ use std::{fs, io};
 
 use super::{Object, Page, PageRequest};
 
-/// The page token is the last name of the previous page.
+/// Lists one page of files. The request's `token` is the last name of the previous page.
 pub(super) fn list_page(root: &Path, request: &PageRequest) -> io::Result<Page> {
     let mut walk = Walk {
         root,

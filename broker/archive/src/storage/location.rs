@@ -3,7 +3,7 @@
 use std::io;
 use std::path::Path;
 
-/// A relative path that begins with one of these is taken for a mistyped URL.
+/// A relative path that begins with one of these is refused as a mistyped URL.
 const URL_PREFIXES: [&str; 8] = [
     "s3:", "s3a:", "s3;", "s3//", "gs:", "arn:", "http:", "https:",
 ];

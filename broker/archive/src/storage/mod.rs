@@ -134,8 +134,8 @@ pub struct Object {
     pub length: u64,
 }
 
-/// A handle to a folder or to a path in an S3 bucket. Calls wait for as long as the backend stalls, and may be
-/// cancelled. A cancelled write may still take effect.
+/// A handle to a folder or to a path in an S3 bucket. A call waits for as long as the backend stalls, but the caller
+/// may cancel it. A cancelled write may still take effect.
 #[derive(Clone)]
 pub struct Storage {
     backend: Arc<dyn Backend>,
@@ -220,7 +220,7 @@ impl Storage {
         created.map_err(|error| self.operation_error("write", "", &error))
     }
 
-    /// The timeout for a call that usually ends within `usual`: that time plus `AWS_TIMEOUT`, if the user has set it.
+    /// The timeout that a caller should apply to a call: `usual`, plus `AWS_TIMEOUT` if the user has set it.
     #[must_use]
     pub fn time_limit(&self, usual: Duration) -> Duration {
         usual.saturating_add(self.backend.timeout().unwrap_or_default())

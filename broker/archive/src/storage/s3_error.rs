@@ -109,8 +109,8 @@ pub(super) fn explain(error: &Error, bucket: &str, purpose: Purpose) -> io::Erro
 
 /// Shortens text to one line and removes credentials, which a provider may quote in its message.
 fn redacted(text: &str) -> String {
-    // A session token from the instance metadata service is in no environment variable, so its value is unknown here.
-    // So cut the text off where it names the token's HTTP header.
+    // A session token that came from the instance metadata service is in no environment variable, so the loop below
+    // cannot replace it. Instead, cut the text off at the name of the token's HTTP header.
     let header = text.to_ascii_lowercase().find("x-amz-security-token");
     let mut text = text[..header.unwrap_or(text.len())].to_owned();
     for secret in CREDENTIAL_VARIABLES.into_iter().flat_map(std::env::var) {

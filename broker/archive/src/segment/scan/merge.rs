@@ -1,9 +1,9 @@
 //! Merges the segments of one topic for a scan, so that the visitor gets each message once. The merge advances through
 //! the log offsets, and keeps a segment open while it covers the current offset.
 //!
-//! Segments overlap if an upload was repeated, and then have the same records. They also overlap if a restored broker
-//! and its original both kept running, and then have different records at the same offsets. So only byte-identical
-//! records count as duplicates.
+//! Segments overlap if an upload was repeated, and then have the same records. They also overlap if a broker was
+//! restored from a backup while the original broker kept running. Such segments have different records at the same
+//! offsets, so only byte-identical records count as duplicates.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -53,7 +53,7 @@ impl<'v, V: Visitor> Merge<'v, V> {
         segment: &Segment,
         source: io::Result<SegmentCursor>,
     ) -> io::Result<()> {
-        // All messages of this segment were removed, so only count the object.
+        // The whole segment is gone for good, so count its object without visiting its messages.
         if segment.to <= self.start {
             self.tally.end_segment(segment, &[]);
             return Ok(());
@@ -134,8 +134,8 @@ impl<'v, V: Visitor> Merge<'v, V> {
     }
 
     /// Loads blocks until each source has a next record or is exhausted. A block outside the visitor's time range is
-    /// counted without being read, provided that no segments overlap and that the index tells which offsets the block
-    /// holds.
+    /// only counted, from its index entry. It must still be read if segments overlap, if its queue offsets have gaps,
+    /// or if it extends beyond `log_range`.
     async fn load_blocks(&mut self, log_range: &Range<i64>) -> io::Result<()> {
         let is_in_overlap = self.sources.len() > 1;
         for source in &mut self.sources {

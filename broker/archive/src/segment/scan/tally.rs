@@ -31,7 +31,7 @@ pub struct Summary {
     pub missing: u64,
     /// The number of objects and blocks that could not be read.
     pub unreadable: u64,
-    /// Whether the offsets of a queue go back, as they do after a topic was made again or a broker was restored.
+    /// Whether a queue's offsets ever jump backwards, as they do after a topic was recreated or a broker was restored.
     pub repeats_offsets: bool,
 }
 
@@ -89,8 +89,9 @@ impl<'v, V: Visitor> Tally<'v, V> {
         summary.last_ms = summary.last_ms.max(Some(*run.stored_ms.end()));
     }
 
-    /// The next expected offset of a queue. A queue not seen before begins at `first`, unless the manifest records
-    /// earlier messages that have not expired.
+    /// The next expected offset of a queue. For a queue not seen before, that is `first`, the offset that the scan has
+    /// found. If the manifest records earlier messages that have not expired, it is the offset of the earliest one
+    /// instead.
     pub(super) fn expected_offset(&mut self, queue_id: i32, first: i64) -> i64 {
         *self.next_offsets.entry(queue_id).or_insert_with(|| {
             let manifest_start = self
