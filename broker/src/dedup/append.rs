@@ -6,7 +6,7 @@
 //! first in the window, or is stored itself if the first has failed.
 //!
 //! One *step* looks up, appends and indexes a run under one lock, so two connections cannot both store the same
-//! message. Nothing waits under that lock, so a hash match takes three stages:
+//! message. Nothing may wait under that lock, so a message whose hash is in the window goes through three stages:
 //!
 //! 1. `step` finds the match, appends nothing, and releases the lock.
 //! 2. `verify_matches` reads the record. It marks the message as a duplicate, or rules the record out
@@ -161,8 +161,8 @@ impl Dedup {
     }
 
     /// Fails if this broker may no longer be the master. An append makes this check itself, but a duplicate is
-    /// acknowledged without an append. A duplicate needs no disk space, so this uses `check_journal`, which also passes
-    /// on a full disk.
+    /// acknowledged without an append. A duplicate needs no disk space, so this function uses `check_journal`, which
+    /// also passes on a full disk.
     pub(super) fn check_is_master(&self) -> Result<(), Refusal> {
         self.log.check_changes_allowed()?;
         let gate = self.store.log_store().gate();
@@ -170,8 +170,8 @@ impl Dedup {
             .map_err(|error| Refusal::from_append_error(&self.store, &error))
     }
 
-    /// A topic's window, if it is ready: it is loaded, and covers the whole log that this broker had when it became
-    /// master. Later messages are indexed as they are appended.
+    /// A topic's window, if it is loaded and covers the whole log that this broker had when it became master. Later
+    /// messages are indexed as they are appended.
     pub(super) fn complete_window<'w>(
         &self,
         windows: &'w Windows,
@@ -249,8 +249,9 @@ impl Appending<'_, '_> {
         !self.skipped.contains_key(&index) && self.pending_original(index).is_none()
     }
 
-    /// The longest prefix of the remaining sends in which no send duplicates another. A later duplicate has to wait for
-    /// the outcome of its original. Duplicates within one batch succeed or fail together, so they do not end the run.
+    /// The longest prefix of the remaining sends in which no send duplicates another. A send that does is left to a
+    /// later run, because it needs the outcome of its original. Duplicates within one batch succeed or fail together,
+    /// so they do not end the run.
     fn next_run(&self) -> Range<usize> {
         let rest = self.remaining();
         let repeating = send_ranges(self.messages, rest.clone()).find(|send| {

@@ -1,5 +1,5 @@
-//! Guards against reducing a topic's queue count while a removed queue has unconsumed messages. No consumer would get
-//! those messages, and no lag metric would show them.
+//! Refuses to reduce a topic's queue count while a queue that would be removed has unconsumed messages. No consumer
+//! would get those messages, and no lag metric would show them.
 
 use minimq_protocol::name;
 

@@ -20,9 +20,9 @@ use crate::state::Fork;
 use super::connection::{ConnectionReads, QueueRead};
 use super::{GroupQueue, Positions};
 
-/// A consumer that keeps its own offsets, as a broadcasting one does, commits nothing that shows which history it has
-/// read. So the offsets of its new connections are distrusted for this long after a fork, and then believed. RocketMQ's
-/// consumers find a new master within 33 s.
+/// Some consumers, such as broadcasting ones, keep their own offsets, so no commit shows which history they have read.
+/// The broker distrusts the offsets on their new connections for this long after a fork. RocketMQ's consumers find a
+/// new master within 33 s.
 const DISTRUST_OF_OWN_OFFSETS_MS: i64 = 120_000;
 
 /// Identifies the history of a topic's queues by the log offsets of the latest forks.
@@ -43,7 +43,7 @@ impl History {
     }
 }
 
-/// The offset of a pull, and two flags that distinguish a consumer's pull from a tool's.
+/// The offset of a pull, and whether the pull carries a commit or is a long poll. A tool's pull does neither.
 #[derive(Clone, Copy)]
 pub(crate) struct PullOffset {
     pub(crate) offset: i64,
@@ -53,7 +53,7 @@ pub(crate) struct PullOffset {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CommitKind {
-    /// One-way, or as part of a pull. Only consumers commit like that.
+    /// The commit expects no answer, or is part of a pull. Only consumers commit like that.
     Unconfirmed,
     /// The sender awaits the answer, and identifies itself as a consumer.
     ConfirmedByConsumer,
@@ -91,8 +91,8 @@ impl Jump {
         })
     }
 
-    /// Whether a commit stems from before the jump. `pulled_to` is how far the group has pulled. Clients repeat their
-    /// last commit until they have consumed further.
+    /// Whether the consumer computed `commit` before the jump. Such commits keep arriving, because clients repeat their
+    /// last commit until they have consumed further. `pulled_to` is how far the group has pulled.
     fn outdates(self, commit: i64, pulled_to: i64) -> bool {
         if self.to > self.from {
             commit < self.to
@@ -147,7 +147,8 @@ impl Positions {
         pull: PullOffset,
     ) -> Option<Redirect> {
         let (history, mut read) = (self.history_of(queue.topic), reads.read(queue));
-        // Tools neither commit nor wait, and must get the offset that they ask for.
+        // Tools neither commit nor wait. A seek does not redirect them, because they must get the offset that they ask
+        // for.
         let is_consumer =
             || pull.commits || pull.may_wait || self.membership(reads, queue).is_some();
         let target = self.seek_target(queue);
@@ -156,8 +157,8 @@ impl Positions {
                 read.has_unrecorded_arrival = self.end_seek(queue).is_err();
                 None
             }
-            // A push consumer also gets a notice of the seek, so a `Move` would send it to the target twice. Try
-            // `Suggest` first.
+            // The broker also notifies a push consumer of the seek, so a `Move` would send it to the target a second
+            // time. Use `Move` only if the consumer has ignored a `Suggest`.
             Some(target) => Some(match read.jump {
                 Some(jump) if jump.to == target && !jump.has_arrived => Redirect::Move(target),
                 _ => Redirect::Suggest(target),
@@ -240,8 +241,8 @@ impl Positions {
         pull: PullOffset,
     ) -> Option<Distrust> {
         let known = reads.read(queue).history;
-        // A client that has looked up offsets before its first pull starts from the answers. Its offset therefore
-        // belongs to the history at the time of those answers.
+        // A client may ask for the queue's start or end, or search by time, before its first pull. It then starts from
+        // the answers. Its offset therefore belongs to the history at the time of those answers.
         let looked_up = || Some(reads.lookups(queue.topic, queue.queue_id)?.history);
         if pull.offset <= 0
             || !history.has_forked_since(known.or_else(looked_up).unwrap_or_default())

@@ -1,5 +1,5 @@
-//! A group *jumps* when it is moved or starts. This module then records which offsets the group has skipped, and
-//! restarts the measurement of its rates.
+//! A group *jumps* when a seek moves it, or when it gets its first offsets in a topic. This module then records which
+//! offsets the group has skipped, and restarts the measurement of its rates.
 
 use crate::base::Refusal;
 use crate::log::journal::{StoreLog, Writer};
@@ -36,7 +36,8 @@ impl Positions {
         self.jump(writer, (queue.group, queue.topic), &targets, |_| Ok(()))
     }
 
-    /// The changes to a queue's skipped ranges if the group jumps to `target`.
+    /// The ranges that the group skips if it jumps to `target`. If it had earlier skipped messages beyond `target`, a
+    /// backward jump is added, so that those no longer count as skipped.
     fn jumps_to(&self, queue: GroupQueue<'_>, target: i64) -> Vec<QueueJump> {
         let GroupQueue {
             group,

@@ -108,7 +108,7 @@ impl LagHistory {
     }
 
     /// Called after a pass that sampled all groups and began at `pass_start_ms`. Removes the series that the pass did
-    /// not visit. They are recognised by a newest sample that is at least `MIN_INTERVAL_MS` older than that time.
+    /// not visit: those whose newest sample was already `MIN_INTERVAL_MS` old when the pass began.
     pub(crate) fn forget_unsampled(&self, pass_start_ms: i64) {
         self.series.lock().retain(|_, series| {
             let last_ms = series.samples.back().map(|last| last.at_ms);

@@ -63,7 +63,7 @@ impl Loss {
 pub(crate) struct Losses {
     /// By group and topic.
     table: Mutex<BTreeMap<(String, String), Loss>>,
-    /// Includes the groups and topics that were deleted since.
+    /// All lost messages, including those of groups and topics that have since been deleted.
     total: AtomicU64,
 }
 
@@ -106,7 +106,8 @@ impl Positions {
         if self.config.get().is_slave() {
             return;
         }
-        // Refresh the dropped topics first, because deletions in them are no loss.
+        // Refresh the dropped topics first, because a group loses nothing when messages are deleted from a topic that
+        // it has dropped.
         for group in self.clients.consumer_groups() {
             self.record_dropped_topics(&group);
         }
@@ -187,8 +188,8 @@ impl Positions {
         }
     }
 
-    /// For a POP group, the offsets below `end` that it has not consumed: its pending messages, and all from its cursor
-    /// on.
+    /// The offsets below `end` that a receiving group has not consumed: its pending messages, and all offsets from its
+    /// cursor on. `None` if the group does not receive from this queue.
     pub(super) fn unacknowledged_below(
         &self,
         queue: GroupQueue<'_>,

@@ -12,11 +12,11 @@
 //!    that have answered so far. A is not among them.
 //! 2. A returns, and names G as a reader. If A already had messages when G started here, `rewind_reader` moves G back
 //!    to the first message. For any other reader, the task calls `adopt_reader`.
-//! 3. `confirm_starts` notes in the topic's remaining late starts that A has answered. These groups were not readers at
-//!    A, so they are not rewound if they read from A later.
+//! 3. `confirm_starts` adds A to the topic's remaining late starts. Their groups were not readers at A, so they are not
+//!    rewound if they read from A later.
 //!
-//! The same task *announces* the start of a new group to the other sets. The group may begin to read their queues only
-//! later, and must not skip the messages that have arrived there since its start here.
+//! The same task *announces* the start of a new group to the other sets. If the group reaches their queues only later,
+//! it then still gets the messages that have arrived there since its start here.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -54,8 +54,8 @@ pub(crate) struct NewSets {
     pub(crate) unannounced: Mutex<Vec<StartedGroup>>,
     /// The topics that were deleted since the task's last round. They may exist again.
     pub(crate) deleted_topics: Mutex<HashSet<String>>,
-    /// The broker numbers its registrations with the name servers. This is the number of the last registration whose
-    /// topics the discovery task has processed. `None`: the task does not run.
+    /// The broker numbers its registrations with the name servers. The discovery task has processed the topics of all
+    /// registrations up to this number. `None`: the task does not run.
     pub(crate) last_covered_registration: OrderedWatch<Option<u64>>,
     pub(crate) known_readers: Mutex<KnownReaders>,
     /// Why the last discovery round could not find the readers of some topics.
@@ -145,8 +145,8 @@ impl Positions {
     /// Records in the topic's late starts that `set` has answered. Call it once that answer has been processed.
     pub(crate) fn confirm_starts(&self, topic: &str, set: &str) -> Result<(), Refusal> {
         let unwritten = &self.new_sets.unwritten_starts;
-        // `confirmed` is called twice: first without the journal's lock, to skip the lock if there is nothing to write,
-        // and then under it.
+        // `confirmed` is called twice. The first call avoids taking the journal's lock if there is nothing to write.
+        // The second runs under the lock.
         let confirmed = || {
             let mut starts = self.log.tables().late_starts.of_topic(topic);
             starts.extend(unwritten.of_topic(topic));

@@ -78,8 +78,8 @@ impl Positions {
             .first_queue_offset(topic, queue_id)
         {
             0 => 0,
-            // Cap it at the queue's minimum offset: just after a purge, the watermark may cover messages that have not
-            // reached the consume queue yet.
+            // Cap the watermark at the queue's minimum offset: just after a purge, the watermark may cover messages
+            // that have not reached the consume queue yet.
             first => first.min(self.store.reader().min_offset(topic, queue_id).get()),
         }
     }
@@ -173,8 +173,8 @@ impl Positions {
         let reader = self.store.reader();
         let min = self.first_offset(topic, queue_id);
         // Whatever the consumer's setting, start at the beginning if the queue is a retry queue, is young, or was added
-        // after the group began to read the topic. Unlike `default_offset`, do not ask whether the topic's other queues
-        // are young too: callers go through all queues, and would take quadratic time.
+        // after the group began to read the topic. Unlike `default_offset`, look only at whether this queue is young,
+        // not the whole topic. Callers loop over all queues, so that check would take quadratic time.
         if topic.starts_with(name::RETRY_PREFIX)
             || self.must_read_all(group, topic)
             || self.is_fully_in_memory(topic, queue_id)

@@ -1,6 +1,7 @@
 //! Moves a pulling group to other offsets. The target is stored as the group's offset, and the seek stays *pending*
 //! until the group pulls or commits there. Meanwhile `history.rs` sends its pulls to the target, and ignores its other
-//! commits. So a seek also reaches the consumers that ignore notices, or are not connected at the moment.
+//! commits. So a seek also reaches the consumers that ignore the broker's notice of it, or are not connected at the
+//! moment.
 
 use crate::base::Refusal;
 use crate::log::journal::{StoreLog, Writer};

@@ -65,8 +65,8 @@ impl Positions {
         0..self.topics.queue_count(topic).min(MAX_QUEUES)
     }
 
-    /// Called with the believed offset of a consumer's pull or commit. Stores the group's start if this is its first
-    /// read.
+    /// Called with the offset of a consumer's pull or commit, once `history.rs` has believed it. Stores the group's
+    /// start if this is the group's first read of the topic.
     pub(crate) fn start_if_new(
         &self,
         reads: &mut ConnectionReads,
@@ -126,7 +126,8 @@ impl Positions {
         self.store_start(group, topic, &starts)
     }
 
-    /// Called when another broker set announces that a group has started there, with the messages from `since_ms` on.
+    /// Called when another broker set announces that a group has started there. The group gets this set's messages from
+    /// `since_ms` on.
     pub(crate) fn start_as_announced(
         &self,
         queue: GroupQueue<'_>,

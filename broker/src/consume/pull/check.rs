@@ -48,8 +48,8 @@ impl Pulls {
             may_wait: pull_flag::has(header.sys_flag, pull_flag::SUSPEND),
         };
         let (group, topic, queue_id) = (header.consumer_group, header.topic, header.queue_id);
-        // Judge the commit first. Once the pull is believed, the connection is trusted, and its commit would be
-        // believed too.
+        // Judge the commit first. `judge_pull` may mark the connection as knowing the queue's current history, and an
+        // outdated commit would then be believed.
         let commit = (pull.commits && !config.is_slave()).then(|| {
             let queue = GroupQueue::new(group, topic, queue_id);
             positions.judge_commit(reads, queue, header.commit_offset, CommitKind::Unconfirmed)
@@ -96,7 +96,8 @@ fn validate_and_plan(
     } else {
         filter_before_heartbeat(pulls, config, header)
     };
-    // Set only for a filter from a heartbeat, which `revalidate` must look up again.
+    // The version is kept only if the filter comes from a heartbeat, because `revalidate` must look such a filter up
+    // again.
     let sub_version = (!has_subscription && interim_filter.is_none()).then_some(header.sub_version);
     let filter = if let Some(filter) = interim_filter {
         Arc::new(filter)
@@ -166,7 +167,8 @@ fn filter_before_heartbeat(
     }
     pulls.offsets.get(group, topic, header.queue_id)?;
     if header.expression_type != Some(TYPE_SQL92) {
-        // Passing everything is safe: clients filter by tag again, because a broker compares only tag hashes.
+        // Passing every message is safe. Clients always filter by tag themselves, because a broker compares only tag
+        // hashes.
         return Some(PullFilter::All);
     }
     // Clients do not evaluate SQL, so use the group's saved filter, if it is as new as the client's.

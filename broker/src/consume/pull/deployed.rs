@@ -21,8 +21,8 @@ use super::read::{PullRead, SCAN_TIMEOUT};
 
 /// The maximum number of batches that one pull reads while the filter drops every message.
 const MAX_EMPTY_BATCHES: usize = 16;
-/// How long a pull waits for its first verdict. Longer than it takes to detect a missing or silent filter server, and
-/// shorter than the 10 s after which Apache RocketMQ's clients time out.
+/// How long a pull waits for its first verdict. This is longer than it takes to detect a missing or silent filter
+/// server, and shorter than the 10 s after which Apache RocketMQ's clients time out.
 const VERDICT_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// Returns the number of journal records if this broker is a slave and may not have applied all of them, otherwise
@@ -46,8 +46,9 @@ impl PullPlan {
     }
 
     pub(crate) fn may_need_deployed_filter(&self, pulls: &Pulls, read: &PullRead) -> bool {
-        // The order of the checks matters. Between them, another pull may apply the journal, and so attach a filter. If
-        // the filters were checked first, both checks would then be false.
+        // The order of the two checks below matters, because another pull may apply the journal between them, and so
+        // attach a filter. In the opposite order, this pull would see neither the filter nor unapplied records, and
+        // would send its messages unfiltered.
         !read.records.is_empty()
             && (unapplied_journal_length(pulls).is_some()
                 || pulls

@@ -116,8 +116,8 @@ impl PullPlan {
         };
         exceeded.count_limited();
         let config = pulls.config.to_arc();
-        // A waiting pull is subject to the limits of long polls (`held`): on their number, and on the memory of their
-        // filters.
+        // A pull that waits for quota counts as a long poll for two limits: the number of polls, and the memory of
+        // their filters.
         if pulls.held.len() + pulls.waiting_for_quota.load(Ordering::SeqCst) > config.max_held_pulls
         {
             return false;

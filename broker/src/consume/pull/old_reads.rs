@@ -3,7 +3,8 @@
 //! after each.
 //!
 //! The delay grows with the duration of the read, so these pulls slow down further when the CPUs are busy. Time spent
-//! waiting for the disk does not count. Appended bytes earn *credit*, which lets reads skip the delay.
+//! waiting for the disk does not count. Appends to the log earn *credit*, a number of bytes that may be read without
+//! the delay.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +24,7 @@ use super::plan::PullPlan;
 const CPU_SHARE_DIVISOR: u32 = 6;
 /// Throttling ends when no message has arrived for this long.
 const QUIET_MS: i64 = 100;
-/// A timer fires up to this much late. That time counts towards the next delay.
+/// A timer fires up to this much late. The next delay is shortened by that lateness.
 const TIMER_SLACK: Duration = Duration::from_millis(1);
 /// Caps the delay, since a read that the OS has preempted appears to take very long.
 const MAX_DELAY: Duration = Duration::from_millis(10);
@@ -62,8 +63,8 @@ impl Budget {
             self.credit -= bytes as i64;
             return;
         }
-        // A timer that fires late would add to every delay. So the delay counts from this read's scheduled start, but
-        // from at most `TIMER_SLACK` before its real start.
+        // A timer that fires late would add to every delay. So the delay counts from the time for which this read was
+        // scheduled. If the read began more than `TIMER_SLACK` late, only that much is made up for.
         let from = self.next_read_at.map_or(started, |next_read_at| {
             next_read_at.max(started - TIMER_SLACK)
         });

@@ -36,7 +36,8 @@ pub(crate) struct PullPlan {
     pub(crate) max_count: usize,
     pub(crate) max_bytes: usize,
     pub(crate) filter: Arc<PullFilter>,
-    /// Version of the group's subscription that the client knows; `None` if the pull contains its filter.
+    /// The version of the group's subscription that the client knows. `None` if the pull's filter does not come from a
+    /// heartbeat.
     pub(crate) sub_version: Option<i64>,
     pub(crate) stats: Arc<GetItems>,
     /// The broker ids to suggest for the next pull: one for the normal case, and one for a consumer that is far behind.

@@ -30,7 +30,7 @@ use crate::selector::PullMatcher;
 use super::Pulls;
 use super::plan::PullPlan;
 
-/// How long a pull looks through messages that its filters reject.
+/// How long a pull may keep reading while its filters reject every message.
 pub(super) const SCAN_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub(crate) struct PullRead {
@@ -131,8 +131,8 @@ impl PullPlan {
     /// The offset at which a consumer resumes after asking for one beyond the end of its queue, chosen so that its
     /// group skips no message.
     fn corrected_offset(&self, pulls: &Pulls, result: &GetResult) -> QueueOffset {
-        // Admin tools ask beyond the end just to find the end. A consumer may instead have its offset from before the
-        // topic was recreated, and then goes back to the queue's start.
+        // Admin tools ask beyond the end just to find the end. But a consumer's offset may date from before the topic
+        // was recreated. In a recreated topic, a consumer is therefore sent to the queue's start.
         let is_consumer = *self.group != *name::TOOLS_CONSUMER_GROUP;
         if is_consumer && self.history.is_recreated_since(History::default()) {
             return result.min_offset;
@@ -240,8 +240,8 @@ impl PullPlan {
                     );
                 }
             } else if self.offset > result.max_offset.get() && pulls.log.awaits_messages() {
-                // This new master's queues still lack messages that the consumer may have read. The consumer keeps its
-                // offset, and tries again after a pause.
+                // This broker has just become master, and its queues still lack messages that the consumer may already
+                // have read. The consumer keeps its offset, and tries again after a pause.
                 code = response::SERVICE_NOT_AVAILABLE;
             } else {
                 self.publish_offset_moved(pulls, result.next_begin_offset.get());

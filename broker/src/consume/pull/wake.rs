@@ -80,8 +80,8 @@ impl Pulls {
         if let Err(refusal) = plan.revalidate(self, responder.connection().peer()) {
             return responder.refuse(refusal.code, &refusal.remark);
         }
-        // When a slave has found a master again, the old messages that it copies wake its polls, although its queues
-        // are still outdated.
+        // A slave that has found a master again first copies old messages. They wake its polls while its queues are
+        // still outdated, so the consumer is sent to the master.
         if self.log.has_yet_to_catch_up() && plan.needs_current_queue() {
             return plan.redirect_to_master(self, responder);
         }

@@ -1,5 +1,6 @@
-//! Answers a pull with no messages, and sends the consumer to the master. This has two uses: a slave that is behind
-//! answers with the consumer's own offset, and a master answers with the target of a seek.
+//! Answers a pull with no messages, and sends the consumer to the master. The answer names the offset to pull next. A
+//! slave whose queues are outdated names the consumer's own offset. A master uses the same answer to name the target of
+//! a seek.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,8 +17,8 @@ use super::{Pulls, status_name};
 /// The delay before the empty response. A consumer with a stale route may take this broker for the master and pull from
 /// it again at once, which without a delay would be a busy loop.
 const RESPONSE_DELAY: Duration = Duration::from_millis(50);
-/// The delay before an answer with a seek's target. A push consumer should act on its notice of the seek first, or it
-/// would get the messages at the target twice.
+/// The delay before an answer with a seek's target. The broker also notifies a push consumer of the seek. If this
+/// answer came before that notice, the consumer would get the messages at the target twice.
 const SEEK_DELAY: Duration = Duration::from_secs(1);
 
 impl PullPlan {

@@ -24,8 +24,8 @@ impl GroupWorker {
             .tables()
             .in_flight
             .with_topic(group, topic, |state| {
-                // `consumer_offset` is the first unacknowledged offset. It equals the committed offset, unless a pull,
-                // a reset or the like has moved the committed one.
+                // `consumer_offset` is the first unacknowledged offset. It equals the committed offset, unless
+                // something else, such as a pull or a reset, has moved the committed offset.
                 let needs_init = |offsets: &QueueOffsets, id: &i32| {
                     state
                         .queues
@@ -97,8 +97,8 @@ impl GroupWorker {
     /// Where the group begins in a queue in which it has no offset.
     fn initial_offset(&self, id: QueueRef, start: &Start) -> Result<i64, Refusal> {
         let (topic, queue_id) = self.topic_and_queue_id(id);
-        // `latest` is the start that the request asks for. The group begins there, or at the broker's default offset
-        // for a new group if that is earlier.
+        // `latest` is the start that the request asks for. If `exact_start_offset` chooses an earlier start for a new
+        // group, the group begins there instead.
         let latest = match start {
             Start::Beginning => 0,
             Start::End => i64::MAX,
@@ -153,8 +153,8 @@ impl GroupWorker {
         Some(first)
     }
 
-    /// Moves the cursor back to the first message. The queue's pending messages are forgotten, since they no longer
-    /// exist.
+    /// If the cursor is beyond the queue's end, moves it back to the first message. The queue's pending messages are
+    /// then forgotten, since they no longer exist.
     pub(super) fn reset_cursor_if_beyond_end(&self, id: QueueRef) -> Result<(), Refusal> {
         let cursor = self.with_queue(id, InFlightQueue::cursor);
         let Some(first) = cursor.and_then(|cursor| self.corrected_offset(id, cursor)) else {

@@ -26,7 +26,7 @@ pub(super) struct SelectedMessage {
     pub(super) message: MessageView,
     /// The number of earlier, failed deliveries.
     pub(super) failures: u32,
-    /// The hash of the message group for ordered delivery, or 0 without order.
+    /// The hash of the message group for ordered delivery, or 0 if the delivery is unordered.
     pub(super) order_key: u32,
 }
 

@@ -1,7 +1,7 @@
 //! When a pending message can be delivered.
 //!
-//! The journal stores a run's `Due` as one number, `due_ms`: a positive time for `At`, 0 for `AfterPredecessors`, and
-//! the bitwise complement of a `TopicHash`, which is negative, for `Parked`.
+//! The journal stores a run's `Due` as one number, `due_ms`. `At` is stored as its time, which is positive, and
+//! `AfterPredecessors` as 0. `Parked` is stored as a negative number: the bitwise complement of its `TopicHash`.
 
 use sha2::{Digest, Sha256};
 

@@ -37,8 +37,9 @@ pub(crate) struct ReceiveRequest {
 pub(crate) enum Start {
     Beginning,
     End,
-    /// The end offsets that the queues had when the consumer started, indexed by queue id and capped at the current
-    /// ends. Unlike `End`, this does not skip the messages that arrived between the consumer's start and this request.
+    /// The end offsets that the queues had when the consumer started, indexed by queue id. A value beyond a queue's
+    /// current end counts as that end. Unlike `End`, this does not skip the messages that arrived between the
+    /// consumer's start and this request.
     InitialEndOffsets(Vec<i64>),
 }
 

@@ -17,7 +17,7 @@ const REDELIVERY_DELAY_MS: i64 = 1_000;
 pub(super) enum Departure {
     /// The consumer shut down cleanly, or lost its access right. The delivery does not count as an attempt.
     Left,
-    /// The consumer disconnected or fell silent. One of its messages may be the cause, so the delivery counts as an
+    /// The consumer disconnected or fell silent. One of its messages may have crashed it, so the delivery counts as an
     /// attempt.
     Died,
 }

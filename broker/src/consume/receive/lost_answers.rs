@@ -32,8 +32,8 @@ impl GroupWorker {
     /// A periodic check. Requeues each answer whose proxy has hung or disconnected, and forgets the answers whose
     /// messages are all settled.
     ///
-    /// A proxy may have reported that it forwarded an answer just before it disconnected, and that job may still be in
-    /// the mailbox. So the answer is requeued only at the second check that finds the connection closed.
+    /// A proxy may report that it has forwarded an answer, and disconnect just afterwards. Its report may then still be
+    /// in the worker's mailbox. So the answer is requeued only at the second check that finds the connection closed.
     pub(super) fn requeue_from_lost_proxies(&mut self) {
         let now_ms = self.service.clock.now_ms();
         let mut at_proxies = std::mem::take(&mut self.answers.at_proxies);

@@ -30,7 +30,7 @@ pub(crate) enum Job {
     Settle(SettleJob),
     /// A proxy has forwarded an answer to its client. The handle is that of the answer's first message.
     Forwarded(DeliveryHandle),
-    /// The record of this answer's delivery is now durable on the disk and the slaves.
+    /// The journal record of this answer's delivery is now durable.
     Confirmed(Answer),
     /// The record of the delivery did not become durable, so the consumer got an error instead of this answer.
     Withheld(Answer),
@@ -102,7 +102,8 @@ pub(crate) struct Workers {
     pub(super) mailboxes: Mutex<Directory<Mailbox>, { rank::TABLE }>,
     pub(crate) sdk_clients: SdkClients,
     pub(super) waiters: Arc<AtomicUsize>,
-    /// The (group, topic) pairs in which a FIFO topic was consumed without ordering.
+    /// The (group, topic) pairs in which a FIFO topic is consumed without ordering. They are kept so that the warning
+    /// about each is logged only once.
     pub(crate) unordered: Mutex<HashSet<(Arc<str>, Arc<str>)>>,
 }
 

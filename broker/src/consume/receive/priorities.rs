@@ -13,8 +13,8 @@ use super::due::due_retries;
 use super::queue_ref::QueueRef;
 use super::worker_state::GroupWorker;
 
-/// A queue of the retry topic is ranked by the most urgent of its next messages. At most this many new messages are
-/// inspected, and as many due ones.
+/// A queue of the retry topic is ranked by the most urgent of its next messages. The ranking looks at up to this many
+/// new messages, and up to this many due ones.
 const LOOK_AHEAD: usize = 32;
 
 impl GroupWorker {

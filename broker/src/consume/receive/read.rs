@@ -1,8 +1,8 @@
 //! Reads messages for a worker, from the commit log or from the archive.
 //!
 //! A read never blocks on the archive, because a proxy treats a broker that answers a poll late as failed. The read
-//! only starts the download. The worker then waits briefly between two searches of its queues, and meanwhile serves
-//! other queues, acknowledgements and timeouts.
+//! only starts the download. The worker goes on serving other queues, acknowledgements and timeouts, and waits only
+//! briefly for the download between two searches.
 
 use std::fmt;
 use std::time::Duration;

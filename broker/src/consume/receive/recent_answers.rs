@@ -48,8 +48,8 @@ pub(super) struct RecentAnswers {
     pub(super) by_attempt_id: VecDeque<(String, Answer)>,
     /// Answers sent to proxies, by delivery time and first message.
     pub(super) at_proxies: BTreeMap<(i64, MessagePosition), ProxiedAnswer>,
-    /// The messages whose answer is held back until the record of their delivery is durable on the disk or the slaves.
-    /// No consumer has them yet, so they must not be redelivered.
+    /// The messages whose answer is held back until the journal record of their delivery is durable. No consumer has
+    /// them yet, so they must not be redelivered.
     pub(super) unconfirmed: BTreeSet<MessagePosition>,
 }
 

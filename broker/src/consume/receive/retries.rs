@@ -26,7 +26,7 @@ pub(super) fn origin_of(message: &MessageView) -> Option<&str> {
     original_topic_of_retry(message.topic(), message.properties())
 }
 
-/// As [`origin_of`], by the topic and the properties of the message.
+/// Like [`origin_of`], but takes the message's topic and properties.
 pub(crate) fn original_topic_of_retry<'p>(
     topic: &str,
     properties: Properties<'p>,

@@ -172,8 +172,8 @@ impl GroupWorker {
         })
     }
 
-    /// Appends a dead letter, and returns the step that ends the original message. If that step is lost, a repeated
-    /// call finds the existing dead letter and stores no duplicate.
+    /// Appends a dead letter, and returns the step that ends the original message. If that step is lost, as in a crash,
+    /// a repeated call finds the existing dead letter and stores no duplicate.
     pub(super) fn dead_letter(
         &self,
         queue_ref: QueueRef,
@@ -184,7 +184,8 @@ impl GroupWorker {
         let cause = Attempts::Exhausted(run.attempts.max(1) as i32);
         let (topic, queue_id) = self.topic_and_queue_id(queue_ref);
         let retries = &self.service.retries;
-        // No need to await durability here: the step comes later in the log, so waiting for it covers the dead letter.
+        // No need to wait until the dead letter is durable. The step comes later in the log, so once the step is
+        // durable, the letter is too.
         let _ =
             may_block(|| retries.dead_letter(&self.group, (topic, queue_id, offset), cause, why))?;
         Ok(Step::End(offset..offset + 1))

@@ -29,8 +29,8 @@ pub(super) enum TakeOutcome {
 pub(super) struct Round {
     /// When the searches of this round must pause.
     pub(super) deadline: Instant,
-    /// Whether this round has already created the cursors of new queues. That step visits every queue of the topic, so
-    /// requests for a single queue do not repeat it.
+    /// Whether this round has already created the cursors of new queues. Doing so visits every queue of the topic, so
+    /// later requests for a single queue do not repeat it.
     pub(super) queues_initialized: bool,
 }
 
@@ -81,8 +81,9 @@ impl GroupWorker {
         } = Search::new(self, request, limits).run(&queues).await?;
         if request.queue_id.is_none() {
             // Choose the queue with which the next search begins. If the deadline has interrupted this search,
-            // `resume_at` is the index at which to go on. Otherwise advance by one, but only if messages were found: if
-            // empty searches also advanced, a regular pattern of them could keep some queues from ever being first.
+            // `resume_at` is the index at which to go on. Otherwise advance by one, but only if messages were found. If
+            // empty searches counted too, the successful ones could always fall on the same few queues, and the other
+            // queues would starve.
             let advance = resume_at.unwrap_or(usize::from(!delivery.selected.is_empty()));
             self.next_queue = (self.next_queue + advance) % queues.len();
         }

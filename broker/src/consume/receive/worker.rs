@@ -1,6 +1,6 @@
 //! The event loop of a worker. It processes requests serially, so that no message is handed out twice. It is spawned on
-//! demand and ends when idle. Acknowledgements that arrive while it works are batched into one journal record; while it
-//! waits for a filter server, it processes them at once.
+//! demand and ends when idle. Acknowledgements that arrive while it is busy are collected, and written as one journal
+//! record. While it only waits for a filter server, it processes them at once.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -42,8 +42,8 @@ const MAX_ROUND_TIME: Duration = Duration::from_millis(200);
 /// second after the deadline. Direct clients need no such limit, since they wait longer than the broker waits for the
 /// disk and the slaves.
 const PROXY_DURABILITY_TIMEOUT: Duration = Duration::from_millis(900);
-/// Rate-limits the scan for timed-out requests, which visits all waiters: scans are `waiters / WAITERS_PER_MS`
-/// milliseconds apart.
+/// The scan for timed-out requests visits all waiters, so it runs less often when there are many. Scans are at least
+/// `waiters / WAITERS_PER_MS` milliseconds apart.
 const WAITERS_PER_MS: usize = 256;
 
 impl ReceiveService {
@@ -219,7 +219,8 @@ impl GroupWorker {
                 earliest_timeout_scan =
                     now + Duration::from_millis((self.waiters.len() / WAITERS_PER_MS) as u64);
             }
-            // Exit if a whole sleep has passed without work. `submit` posts under the same lock, so no job is lost.
+            // Exit if the worker was idle before its last sleep, and no job has come since. `submit` posts jobs under
+            // the `mailboxes` lock too, so none is lost.
             if is_stopping || is_idle {
                 let mut mailboxes = self.service.workers.mailboxes.lock();
                 if self.mailbox.jobs.lock().is_empty() {
@@ -288,8 +289,8 @@ impl GroupWorker {
         let mut empty_queues = BTreeSet::new();
         let mut has_more_to_search = false;
         let deadline = Instant::now() + MAX_ROUND_TIME;
-        // The deadline applies only once a search has found something to do. Otherwise a worker with many waiters and
-        // only empty queues would never sleep, because a round that is cut short is continued at once.
+        // The deadline applies only once a search has found something to do. A round that is cut short is continued at
+        // once, so a worker with many waiters and only empty queues would otherwise never sleep.
         let mut has_worked = false;
         let mut index = 0;
         self.throttled.retain(|(_, until)| *until > Instant::now());

@@ -5,8 +5,8 @@
 //! queue id, and its end as the offset. So the ranges are replicated, outlive the commit log's files, and are deleted
 //! with their topic.
 //!
-//! For example, if the letters 0 to 4 and 7 are handled, the entries are `0 → 5`, `7 → 8`, and `ANCHOR_KEY →` the
-//! commit log offset of letter 7.
+//! For example, if the letters 0 to 4 and 7 are handled, the entries are `0 → 5` and `7 → 8`. A third entry, under
+//! `ANCHOR_KEY`, holds the commit log offset of letter 7.
 
 use std::ops::Range;
 use std::sync::atomic::Ordering;
@@ -25,8 +25,8 @@ use super::Retries;
 use super::send_back::{Attempts, SendBack};
 
 /// The key of the *anchor*: the commit log offset of the last handled dead letter. The anchor is stored beside the
-/// ranges, and shows when they are stale. A queue whose messages have all expired may restart at offset 0, and the old
-/// ranges must not hide its new dead letters.
+/// ranges. A queue whose messages have all expired may restart at offset 0, and the old ranges would then hide its new
+/// dead letters. The anchor no longer matches in that case, which shows that the ranges are *stale*.
 const ANCHOR_KEY: i32 = i32::MAX;
 
 /// A view of one group's dead-letter queue. A request reads only the handled ranges near its offsets, so that a bulk
@@ -81,8 +81,8 @@ impl<'b> DeadLetterQueue<'b> {
         })
     }
 
-    /// The stored ranges that begin among these offsets, and the one before them. Stored ranges may touch, but do not
-    /// overlap.
+    /// The stored ranges that begin within `among`, and the last one that begins before it. Stored ranges may touch,
+    /// but do not overlap.
     fn handled_near(&self, among: Range<i64>) -> Vec<Range<i64>> {
         let [start, end] = [among.start, among.end].map(|at| at.clamp(0, ANCHOR_KEY.into()) as i32);
         let near = |stored: &QueueOffsets| {
@@ -272,7 +272,8 @@ impl Retries {
             return Ok(());
         };
         // POP consumers do get retries. The simple consumers of the gRPC SDKs use POP although they register as pull
-        // consumers. They are recognised by coming through a proxy: their address differs from the connection's peer.
+        // consumers. They come through a proxy, so they are recognised by an address that differs from the connection's
+        // peer.
         let uses_pop = || {
             let mut members = running.members.iter();
             members.any(|member| member.address != member.connection.peer())
@@ -339,7 +340,8 @@ impl Retries {
         Ok((durability.for_change_ending_at(end), count))
     }
 
-    /// Replays `count` letters at these offsets. Returns the end of the record that marks them as handled.
+    /// Replays the letters at `offsets` (`count` in all), and marks them as handled in the journal. Returns the log
+    /// offset at which that record ends.
     fn replay_and_mark(
         &self,
         group: &str,

@@ -37,8 +37,8 @@ pub(crate) struct Retries {
     pub(crate) clients: Arc<ClientRegistry>,
     pub(crate) stats: Arc<Stats>,
     pub(crate) metadata: Arc<Metadata>,
-    /// Held while an operator replays or discards dead letters, or moves a group's offset in a queue (which can
-    /// dead-letter the skipped message). Keeps concurrent requests from copying the same message.
+    /// Held while an operator replays or discards dead letters, or moves a group's offset in a queue, which can make
+    /// the skipped message a dead letter. The lock keeps concurrent requests from copying the same message.
     pub(crate) dead_letter_lock: Mutex<(), { rank::DEAD_LETTERS }>,
     /// Whether a request has begun to replay dead letters, and has yet to mark them as handled.
     pub(crate) is_replaying: AtomicBool,

@@ -8,7 +8,7 @@
 //! - `find_letter_for_copy`: a consumer sends a copy of the message. The copy has another born time and host, and so
 //!   another fingerprint. It is looked up by `id_hash`, and then compared in full.
 //!
-//! Only an unhandled letter suppresses a new one.
+//! Once an operator has handled a letter, its message can become a dead letter again.
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -131,8 +131,8 @@ impl LetterCache {
         if end < self.next_queue_offset {
             *self = Self::default();
         }
-        // Read the dispatch position before the queue's range, so that each letter is either in that range or in the
-        // log after the position.
+        // Read the dispatcher's position first, and the queue's offsets second. Each letter is then either among those
+        // offsets, or in the log after that position.
         let dispatched = store.dispatcher().position().get();
         // Read only letters on the local disk, so that storing a new letter never waits for the remote archive.
         let local = TieredQueue::of(store, topic, 0).local();
@@ -269,8 +269,7 @@ impl Retries {
         }
         let at = letter.physical_offset();
         let offset = letter.queue_offset();
-        // Hold the metadata write lock, so that a concurrent update of which letters are handled is not seen half
-        // applied.
+        // Hold the journal's lock, so that a concurrent change of the handled ranges is not seen half applied.
         let _writer = self.log.writer()?;
         // An undispatched letter cannot have been handled. A dispatched one must still be the letter at its queue
         // offset, and be unhandled.

@@ -105,8 +105,8 @@ impl Retries {
                 self.identity.store_host.ip()
             )));
         }
-        // A group without retry queues discards its failed messages. A message that the broker has given up on is
-        // exempt: it stays unacknowledged until its dead letter is stored, which needs no retry queue.
+        // A group without retry queues discards its failed messages. But a message that the broker has given up on
+        // still becomes a dead letter. It stays unacknowledged until then, and a dead letter needs no retry queue.
         if settings.retry_queue_nums <= 0 && !attempts.is_given_up() {
             tracing::warn!(
                 group,
@@ -116,8 +116,8 @@ impl Retries {
             return Ok(PendingChange::NONE);
         }
         let message = self.original_message(request)?;
-        // A required slave is missing, so the request would fail in the end. Clients react to any error by sending the
-        // message to the retry topic themselves. Refuse before storing, to avoid a duplicate.
+        // A required slave is missing, so the wait for the copy to become durable would fail. After any error, clients
+        // send the message to the retry topic themselves. So refuse before storing the copy, to avoid a duplicate.
         if durability.lacks_slave(&self.log) {
             return Err(Refusal::unavailable(
                 RefusalKind::TooFewInSync,
@@ -289,8 +289,8 @@ impl Redelivery<'_> {
         }
     }
 
-    /// Returns the properties to store, shortened to fit. A delay needs extra properties. If they do not fit, a replay
-    /// is stored without a delay, and any other retry becomes a dead letter.
+    /// Returns the properties to store, shortened to fit. A delayed copy needs extra properties, which name its
+    /// destination. If they do not fit, a replay is stored without a delay, and any other retry becomes a dead letter.
     fn fit_properties_or_reroute(&mut self, retries: &Retries) -> PropertiesBuf {
         let mut properties = self.build_properties(retries);
         if let Destination::Retry { queue_id, .. } = self.destination
@@ -365,7 +365,9 @@ impl Redelivery<'_> {
         }
         match (self.request.attempts, old.get(FILTER_FAILED_AT)) {
             (Attempts::FilterFailed, _) => added.push((FILTER_FAILED_AT, &attempts)),
-            // `FILTER_FAILED_AT` equals the count of attempts as long as no handler has seen the message.
+            // The property `FILTER_FAILED_AT` equals the message's count of attempts as long as no handler has seen the
+            // message. A replay resets the count, so the property is reset too. If a handler has seen the message, it
+            // becomes -1, which equals no count.
             (Attempts::Fresh, Some(failed_at)) => {
                 let is_unseen = failed_at.parse() == Ok(self.message.reconsume_times());
                 added.push((FILTER_FAILED_AT, if is_unseen { &attempts } else { "-1" }));

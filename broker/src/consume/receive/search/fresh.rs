@@ -26,8 +26,8 @@ const TIME_SLICE: Duration = Duration::from_millis(20);
 /// With ordered delivery, the maximum number of a queue's messages that wait behind an earlier message of their message
 /// group.
 const MAX_BLOCKED_MESSAGES: i64 = 10_000;
-/// The batch size for ordered delivery. It applies even if few messages are requested, since most of the messages read
-/// may have to wait.
+/// How many messages an ordered search reads at a time, even if fewer are requested. Most of them may have to wait for
+/// earlier messages of their message groups.
 const ORDERED_BATCH_SIZE: usize = 32;
 
 struct QueueScan {
@@ -143,7 +143,7 @@ impl Search<'_> {
         let offsets: Vec<_> = messages.iter().map(MessageView::queue_offset).collect();
         self.truncate_to_authorized(scan.id, &mut messages)?;
         let filtered = self.apply_filter(scan.id, messages, count).await?;
-        // If only a prefix got verdicts, continue at the first message without one.
+        // If only the first messages got verdicts, continue at the first message without one.
         let next = offsets.get(filtered.len()).copied().unwrap_or(next);
         self.outcome
             .delivery

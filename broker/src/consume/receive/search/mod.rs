@@ -41,7 +41,7 @@ pub(super) struct SearchOutcome {
     pub(super) has_more: bool,
     /// If the deadline has ended the search: the index of the queue to search next.
     pub(super) resume_at: Option<usize>,
-    /// Why some messages could not be examined. `NoVerdict::NoServer` means that no filter server answered, which ends
+    /// Why some messages could not be examined. `NoVerdict::NoServer` means that no filter server answered, and ends
     /// the search, since every further queue would wait just as long. Any other value is the error of the first queue
     /// that failed.
     pub(super) error: Option<NoVerdict>,
@@ -62,7 +62,8 @@ pub(super) struct Search<'w> {
     outcome: SearchOutcome,
     selected_bytes: usize,
     started: Instant,
-    /// The first read ignores the deadline, so that an overloaded broker still makes progress.
+    /// Whether the search has made a read. The first read ignores the deadline, so that an overloaded broker still
+    /// makes progress.
     has_read: bool,
     /// Whether the current queue has yielded a message, a step or an error.
     made_progress: bool,
@@ -200,7 +201,8 @@ impl<'w> Search<'w> {
         Ok(())
     }
 
-    /// Returns a prefix of `messages`, each with its verdict. At most `max_kept` of them are kept.
+    /// Applies the group's deployed filter, and returns the first messages, each with its verdict. At most `max_kept`
+    /// of them get the verdict `Kept`.
     async fn apply_filter(
         &mut self,
         queue_ref: QueueRef,
@@ -223,8 +225,8 @@ impl<'w> Search<'w> {
         Ok(self.with_verdicts(queue_ref, messages, kept))
     }
 
-    /// Pairs messages with verdicts. `kept` has the filter's results for the messages of this worker's topic; the
-    /// output ends at the first such message without a result.
+    /// Pairs messages with verdicts. `kept` has the filter's results, in order, for the messages that need not be
+    /// parked. When those results run out, the next such message and all later ones are left out.
     fn with_verdicts(
         &self,
         queue_ref: QueueRef,

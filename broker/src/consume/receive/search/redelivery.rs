@@ -136,8 +136,9 @@ impl Search<'_> {
     ) {
         let worker = self.worker;
         let why = format!("it was not acknowledged in {} attempts", run.attempts);
-        // A message from the retry topic carries its earlier attempts in `reconsume_times`, and may have reached the
-        // limit on arrival. It is still delivered at least once, because `run.attempts` must exceed that count.
+        // A message from the retry topic counts its earlier attempts in `reconsume_times`, and may already be at the
+        // limit when it arrives. It must still be delivered once, so it is dead-lettered only when `run.attempts`
+        // exceeds that count.
         let is_exhausted = |message: &mut MessageView| {
             i64::from(run.attempts) > message.reconsume_times().into()
                 && worker.park_target(queue_ref, message).is_none()
