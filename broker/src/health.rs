@@ -1,10 +1,10 @@
 //! The broker's health check, used by `/readyz`, the metrics, `mqadmin` and the console. Each problem has an impact:
 //! `NotReady` fails the readiness probe, while `Degraded` and `Warning` are only reported.
 //!
-//! Startup needs an exception. A deployment may start members one at a time, each when the previous one is ready. But
-//! the first member may be unable to store messages without the others. If that made it unready, the others would never
-//! be started. So until this broker has been able to store messages once (`has_worked`), problems caused by absent
-//! members are only `Degraded`.
+//! Startup needs an exception. An orchestrator such as Kubernetes may start members one at a time, each when the
+//! previous one is ready. But the first member may be unable to store messages without the others. If that made it
+//! unready, the others would never be started. So until this broker has been able to store messages once
+//! (`has_worked`), problems caused by absent members are only `Degraded`.
 
 use std::sync::atomic::Ordering;
 
@@ -66,8 +66,8 @@ impl Broker {
         problems
     }
 
-    /// The extra fields that admin tools show for this broker: its deployment and its recent fsync time. Does no disk
-    /// I/O.
+    /// The extra fields that admin tools show for this broker: the kind of deployment that hosts it, and its recent
+    /// fsync time. Does no disk I/O.
     pub(crate) fn node_fields(&self) -> Vec<(&'static str, String)> {
         let mut fields = Vec::new();
         if let Some(deployment) = self.role.deployment() {
@@ -129,7 +129,8 @@ impl Broker {
             (Kind::Retention, self.retention.problem()),
             (Kind::Standby, self.log.standby_problem()),
             (Kind::Offsets, self.positions.new_sets.problem()),
-            // A deployment may start a filter server only once its broker is ready, so readiness must not depend on it.
+            // An orchestrator may start a filter server only once its broker is ready, so readiness must not depend on
+            // it.
             (Kind::Filters, self.filters.problem()),
             (Kind::Archive, self.archive_reads.cache_warning()),
             (Kind::Access, self.replication.users_warning()),
@@ -237,7 +238,7 @@ impl Broker {
     }
 
     /// The impact of a problem that is caused by absent members. At startup this broker stays ready, so that the
-    /// deployment goes on to start those members.
+    /// orchestrator goes on to start those members.
     fn impact_of_absent_members(&self) -> Impact {
         if self.has_worked.load(Ordering::Relaxed) {
             NotReady

@@ -104,8 +104,8 @@ pub(crate) async fn identity(
         ))
     })?;
     // A message id contains the broker's IP address, and clients connect to it to look the message up. Normally the id
-    // gets the resolved address. But a host name may resolve to loopback here, and to a real address elsewhere. In that
-    // case use the bound address, or else the interface that leads to the name servers.
+    // gets the resolved address. But a host name may resolve to loopback here, and to a real address elsewhere. The id
+    // then gets the bound address, or else the address of the interface that leads to the name servers.
     let store_ip = match settings.bind_ip() {
         _ if !resolved.ip().is_loopback() || !is_loopback_alias(&address).await => resolved.ip(),
         Ok(ip) if !ip.is_unspecified() => ip,
@@ -127,11 +127,11 @@ pub(crate) async fn identity(
     Ok((identity, local_identity))
 }
 
-/// A hash of this machine and this store folder. Clients get it from the name servers, and use it to check that an
-/// address leads to the expected broker; on a mismatch they query the name servers again.
+/// A hash that identifies this machine and store folder. Clients get it from the name servers, and use it to check that
+/// an address leads to the expected broker; on a mismatch they query the name servers again.
 ///
-/// An id saved in the store would be duplicated by copying the store. A random id would change at each restart, and
-/// clients could then not reconnect while the name servers are down.
+/// An id saved in the store would not do, because a copy of the store would have it too. A random id would change at
+/// each restart, and clients could then not reconnect while the name servers are down.
 fn fingerprint(store: &Path) -> String {
     let mut hasher = DefaultHasher::new();
     rustix::system::uname().nodename().hash(&mut hasher);

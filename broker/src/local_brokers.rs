@@ -40,8 +40,8 @@ impl LocalBrokers {
         });
     }
 
-    /// Returns a dialer that opens a pipe if a local broker currently advertises the address. So routes still decide
-    /// whether a master or a slave is contacted.
+    /// Returns a dialer that opens a pipe if a local broker currently advertises the address. Callers still take the
+    /// address from a route, so the route decides whether they reach a master or a slave.
     pub fn dialer(&self) -> Dialer {
         let entries = self.0.clone();
         Arc::new(move |address| {
@@ -56,13 +56,13 @@ impl LocalBrokers {
     }
 }
 
-/// Redirects this process's connections to the broker's listening sockets, if they go to its advertised client or
-/// replication address.
+/// Redirects the connections that this process opens to the broker's advertised client or replication address. They go
+/// to its listening sockets instead.
 fn register_redirects(running: &Running) -> Vec<Arc<LocalServer>> {
     let (broker, listening) = (&running.broker, running.local_addr());
     let (identity, config) = (broker.identity.clone(), broker.config.clone());
-    // Access rules may grant extra rights to loopback. So with access control, redirected connections prefer the
-    // broker's advertised IP.
+    // Access rules may grant extra rights to loopback. So with access control, redirected connections use the broker's
+    // advertised IP if they can.
     let acl_ip = broker
         .access
         .is_some()

@@ -20,8 +20,8 @@ impl SlaveAccount {
     }
 }
 
-/// A refusal goes to the audit log. `access` is `None` if access control is off. `account` is `None` for an Apache
-/// RocketMQ slave, which presents no credentials.
+/// Whether the slave at `address` may copy the log. A refusal goes to the audit log. `access` is `None` if access
+/// control is off. `account` is `None` for an Apache RocketMQ slave, which presents no credentials.
 pub(super) fn may_replicate(
     access: Option<&AccessControl>,
     address: IpAddr,

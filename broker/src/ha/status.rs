@@ -28,8 +28,8 @@ struct CopyState {
     throughput: Flow,
     /// Where the master's log ended when the slave connected. `None` while the master is unreachable.
     end_at_connect: Option<i64>,
-    /// Since when every chunk from the master has suggested that more data follows. `None` once the slave has caught
-    /// up.
+    /// Since when this slave has been behind: every piece of the log received since then has suggested that more
+    /// follows. `None` once the slave has caught up.
     backlog_since: Option<Instant>,
 }
 

@@ -78,8 +78,9 @@ impl Replication {
                 _ => {}
             }
             failed = copied.is_err();
-            // Copy sooner after a failure, when a new topic has messages, or when the log reaches `unreached_end`. In
-            // the last case, the skipped offsets can now be applied.
+            // Wait for the next round. It starts early after a failure, when a new topic has messages, or when this
+            // slave's log reaches `unreached_end`. That is the master's end, for which the delay and transaction
+            // offsets wait.
             let unreached_end = copied.ok().flatten();
             // A message of a new topic cannot be consumed here before the topic is copied.
             let topic_count = self.store.queues().topic_count();
@@ -139,8 +140,8 @@ impl Replication {
     /// messages.
     pub(super) fn lower_offsets_beyond_ends(&self) {
         // The new offset depends on where the old one came from. Polled offsets may simply be ahead of the replicated
-        // log, so use the queue's end. An offset from the journal cannot be ahead of the log, so its queue must have
-        // restarted its numbering. Then use the queue's first message.
+        // log, so they go to the queue's end. An offset from the journal cannot be ahead of the log, so its queue must
+        // have restarted its numbering. It goes to the queue's first message.
         let numbering_restarted = self.log.journal.is_source_of_tables();
         let log_store = self.store.log_store();
         let reader = self.store.reader();
@@ -163,7 +164,7 @@ impl Replication {
         if self.master.writes_journal() {
             return Ok(());
         }
-        // The log lacks the new content, so the next start has to load the tables from their JSON files.
+        // Polled tables are not in the log, so the next start has to load the tables from their JSON files.
         Ok(self.log.journal.replace_tables(|| {
             may_block(|| self.log.journal.log().exports.mark_for_import()).map(|()| replace())
         })?)
@@ -232,7 +233,7 @@ impl Replication {
         )
     }
 
-    /// Copies the tables a last time from a mini-MQ 0.1.1 master that has stepped down and still answers for a moment.
+    /// Copies the tables a last time from a mini-MQ 0.1.1 master, which still answers for a moment after stepping down.
     /// This slave already has that master's whole log, so all offsets are applied.
     pub(super) async fn copy_last_tables(self: &Arc<Self>, master: &str) {
         let (topics, groups, offsets, delays) = self.fetch_tables(master).await;

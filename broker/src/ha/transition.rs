@@ -4,8 +4,8 @@
 //!
 //! The usual sequences of actions are:
 //!
-//! - This slave is elected: `SetInSyncSlaves`, `StopFollowing`, `NotifyPredecessor`. Once its lease has ended:
-//!   `BeginEpoch`, `Lead`.
+//! - This slave is elected: `SetInSyncSlaves`, `StopFollowing`, `NotifyPredecessor`. Once the lease that it granted to
+//!   the old master has ended: `BeginEpoch`, `Lead`.
 //! - An operator promotes this slave: `StopFollowing`, `BeginEpoch`, `Save`, `Lead`.
 //! - This elected master hands over: `BlockWrites`, `Drain` (its slaves get the end of the log), `Demote`.
 //! - This master learns that another broker was elected: `BlockWrites`, `Demote`, `Follow`.
@@ -50,7 +50,7 @@ const QUICK_HEARTBEAT_MS: u64 = 250;
 pub(crate) struct Role {
     pub(super) machine: Mutex<RoleMachine>,
     pub(super) files: RoleFiles,
-    /// Whether `quickFailover` is in effect: as master, this broker has the short lease.
+    /// Whether `quickFailover` is in effect: as master, this broker uses a shorter lease.
     pub(crate) quick_failover: bool,
     /// This broker is about to stop, and must not be elected.
     pub(super) is_stopping: AtomicBool,
@@ -140,7 +140,7 @@ impl Role {
         self.machine.lock().uses_elections()
     }
 
-    /// In a set that elects its master: the epoch in which this broker has its role. 0: it has none.
+    /// The epoch in which this broker got its role in an elected set, or 0 if it has no role.
     pub(crate) fn epoch(&self) -> i64 {
         self.machine.lock().term()
     }
@@ -263,8 +263,9 @@ impl Replication {
             if let Some(replacement) = replacement {
                 self.apply_event(replacement).await?;
             }
-            // A broker that has lost acknowledged records may decline its election. A new epoch is persisted, so that
-            // the broker cannot begin it again after a restart.
+            // The state machine must know whether this broker has lost acknowledged records, because it may then
+            // decline being elected. A new epoch is saved first, so that the broker cannot begin it again after a
+            // restart.
             let epochs = self.store.log_store().epochs();
             let is_intact = epochs.is_none_or(|epoch_state| epoch_state.intact)
                 && self.log.unrepaired_damage().is_none();
@@ -373,7 +374,7 @@ impl Replication {
         }));
     }
 
-    /// Copying begins once the new master's addresses are known.
+    /// Makes this broker a slave. It begins to copy once it knows the new master's addresses.
     async fn demote(self: &Arc<Self>) {
         self.role.is_known.send_replace(false);
         if !self.config.get().is_slave() {
@@ -424,7 +425,7 @@ impl Replication {
         }
     }
 
-    /// `is_clean` says that this broker has all that the old master had.
+    /// Makes this broker master. `is_clean` says that it has the old master's whole log.
     async fn lead(self: &Arc<Self>, is_clean: bool) -> Result<(), Refusal> {
         let replication = self.clone();
         let log_end = self.log.end();
@@ -487,7 +488,7 @@ impl Replication {
         Ok(())
     }
 
-    /// Runs on a master or a slave. Blocks on disk I/O.
+    /// Does the journal's periodic maintenance, on a master or a slave. Blocks on disk I/O.
     pub(crate) fn maintain_journal(&self) -> Result<(), Refusal> {
         self.lead_journal_if_master()?;
         self.log
@@ -531,8 +532,8 @@ impl Replication {
             .journal
             .become_master(self.log.expiry_clock.last_lock_renewal_ms())?;
         self.continue_numbering(self.log.tables());
-        // If the log has grown since the start, it has got its lost end back from another member, and so has not
-        // forked.
+        // A log that may have lost its end forks here, unless it has grown since the broker started. In that case
+        // another member has supplied the lost end.
         let recovered_end = self.store.log_store().report().end.get();
         if may_have_lost_its_end(&self.store) && !is_empty && self.log.end() == recovered_end {
             self.positions.record_fork();
@@ -554,9 +555,9 @@ impl Replication {
         Ok(())
     }
 
-    /// Makes the delay, transaction and timer queues continue no lower than the offsets up to which the tables count
-    /// them as processed. The copied log may have no message of such a queue. New messages would then be numbered from
-    /// 0, and count as already processed.
+    /// Raises the next offset of each delay, transaction and timer queue to the offset up to which the tables count it
+    /// as processed. The copied log may have no message of such a queue. New messages would then be numbered from 0,
+    /// and count as already processed.
     fn continue_numbering(&self, tables: &Tables) {
         let levels = tables.delay.to_wrapper().offset_table.into_iter();
         let levels = levels.map(|(level, next)| (SCHEDULE_TOPIC, level.saturating_sub(1), next));

@@ -108,7 +108,8 @@ impl<'g> Measurement<'g> {
     }
 }
 
-/// On a master, adds a sample for each group and topic to the lag history. Then drops the histories that got no sample.
+/// On a master, adds a sample for each group and topic to the lag history. Then forgets the groups and topics that got
+/// no sample.
 pub(crate) fn sample_all(broker: &Broker) {
     let round_ms = broker.clock.now_ms();
     if !broker.config.get().is_slave() {

@@ -4,7 +4,7 @@
 //! `catalog` module then calls `advance` to move it on:
 //!
 //! - to `Current`, once it has caught up or the cluster turns out to have no catalog;
-//! - to `Stale`, if it stops waiting before that, and serves from its copy;
+//! - to `Stale`, if it stops waiting before it has caught up, and serves from its copy;
 //! - to `AdminsOnly`, if there is a catalog that its set has not joined.
 //!
 //! Other services read the phase to decide whether to serve clients, and whether filters and retention may drop
@@ -27,8 +27,8 @@ use super::Log;
 pub(crate) enum Phase {
     /// Requests wait until the broker has caught up.
     Waiting,
-    /// The broker serves clients, but drops no messages by a filter or a topic's retention time. Its wait has timed
-    /// out, or it has yet to verify its copy of the catalog.
+    /// The broker serves clients, but drops no messages by a filter or a topic's retention time. Its wait for the
+    /// catalog has timed out, or it has yet to verify its copy of the catalog.
     Stale,
     /// The broker has caught up, or knows of no catalog.
     Current,
@@ -43,7 +43,7 @@ impl Phase {
 }
 
 /// A phase with its term. The term is a local counter that increases at startup, on a change of role, and when the
-/// broker learns of a catalog. It keeps catch-up work that began earlier from changing the phase.
+/// broker learns of a catalog. Catch-up work that began in an earlier term cannot change the phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TermPhase {
     pub(crate) term: u64,
@@ -118,7 +118,7 @@ impl CatalogCatchUp {
     }
 
     /// Whether this master is in `Phase::Waiting` after a failover, having been caught up as a slave. It may then serve
-    /// after a quick comparison of versions, before it has read the whole catalog. A restarted broker must read the
+    /// once the leader of the name servers confirms that its copy lacks no change. A restarted broker must read the
     /// whole catalog first, because its tables may have been edited by hand.
     pub(crate) fn waits_after_failover(&self) -> bool {
         self.state().phase == Phase::Waiting && self.was_current_slave.load(Ordering::Acquire)
@@ -142,7 +142,7 @@ impl CatalogCatchUp {
     /// serving.
     pub(crate) fn on_name_server_answer(&self, has_catalog: bool) {
         let is_first_answer = !self.has_name_server_answer.swap(true, Ordering::AcqRel);
-        // Requests wait only if the broker learns of the catalog from the first answer, at startup.
+        // Requests wait only if the broker learns of the catalog at startup, from the first answer of a name server.
         if has_catalog
             && !self.is_announced.swap(true, Ordering::AcqRel)
             && self.catalog_copy.version().is_none()

@@ -49,14 +49,15 @@ impl Log {
         writer: &mut Writer<'_, StoreLog>,
         copies: &[AppendMessage<'_>],
     ) -> Result<Vec<AppendOutcome>, Refusal> {
-        // Make sure that the journal has a marker from which crash recovery will find these copies.
+        // Crash recovery searches for copies from a marker in the journal. Make sure that one precedes these copies.
         writer.before_copies()?;
         // The store chooses the disk limit by the `Author` of an append. `Timer` may exceed the limit for producers.
         let author = match allowance {
             DiskAllowance::AsForSends => Author::Producer,
             DiskAllowance::AboveLimit | DiskAllowance::Reserve => Author::Timer,
         };
-        // This flag is store-wide. It cannot affect other copies, because they need `writer`, which is held here.
+        // This flag is store-wide. It cannot affect other copies, because nobody else can append any while `writer` is
+        // held here.
         internal::set_timer_may_use_reserve(&self.store, allowance == DiskAllowance::Reserve);
         let outcomes = append(&self.store, author, copies);
         for (copy, stored) in copies.iter().zip(&outcomes) {

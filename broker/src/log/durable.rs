@@ -63,8 +63,8 @@ impl Log {
         }
     }
 
-    /// Calls `on_done` when the log up to `end` is on disk and on the slaves, as far as `required`. A slave timeout
-    /// takes precedence over a disk timeout.
+    /// Calls `on_done` when the log up to `end` is on disk and on the slaves, as far as `required` demands. If both
+    /// waits time out, the slave timeout is reported.
     pub(crate) fn when_durable(
         self: &Arc<Self>,
         end: i64,
@@ -199,8 +199,8 @@ impl Durability {
     }
 }
 
-/// A change that is appended, but may not be durable yet. Its request is answered once it is. Holds the requirements
-/// and the log offset of the change's end.
+/// A change that is appended, but may not be durable yet. Its request is answered once it is. The fields are the
+/// durability requirements and the log offset at which the change ends.
 #[must_use = "the answer has to wait for it"]
 pub(crate) struct PendingChange(Option<(Durability, i64)>);
 

@@ -73,7 +73,8 @@ impl Log {
         if self.next_export(file) > started {
             return;
         }
-        // The offset tables have no version. A change counter, and the sum of the delay offsets, stand in for one.
+        // The offset tables have no version. In its place, the consumer offsets use their count of changes, and the
+        // delay offsets use their sum.
         let version_from_counter = |counter| DataVersion {
             counter,
             timestamp: 0,
@@ -93,7 +94,8 @@ impl Log {
 
     /// Writes a file, and returns whether that succeeded. A failure is logged.
     fn export(&self, name: &'static str) -> bool {
-        // With a gap in the journal, the tables may be incomplete, so keep the earlier exports, which the repair needs.
+        // With a gap in the journal, the tables may be incomplete, so keep the earlier exports. A repair of the journal
+        // needs them.
         if self.journal.gap().is_some() {
             return false;
         }

@@ -1,8 +1,8 @@
 //! Tracks whether a slave of an elected master has caught up, so that it serves no consumers until then.
 //!
-//! A member may start with a store of any age, and then replays its master's history. Meanwhile it can have the
-//! messages and offsets of a topic that was since deleted and created again. A consumer would take such an offset to
-//! the master, and skip messages of the new topic.
+//! A slave may start with a very old store. While it replays its master's history, it can have the messages and offsets
+//! of a topic that was since deleted and created again. A consumer that read such an offset would go on from it at the
+//! master, and skip messages of the new topic.
 //!
 //! A slave that has caught up and then loses its master still serves its copy, however old that becomes.
 
@@ -29,8 +29,8 @@ impl Freshness {
 }
 
 impl Log {
-    /// Whether this slave must give consumers neither messages nor offsets yet. Always false with configured roles: no
-    /// election replaces a lost master there, so consumers depend on whatever the slave has.
+    /// Whether this slave must give consumers neither messages nor offsets yet. Always false in a set with configured
+    /// roles: no election replaces its lost master, so consumers depend on whatever the slave has.
     pub(crate) fn has_yet_to_catch_up(&self) -> bool {
         let config = self.config.get();
         config.is_slave()

@@ -30,9 +30,9 @@ pub(crate) fn import_files(
 ) -> Result<(), AtomicFileError> {
     let exports = &journal.log().exports;
     let tables = journal.tables();
-    // This is the first start after an upgrade (no checksum file yet), but the latest master has written journal
-    // records to this log. So this broker was the slave of an already upgraded master. Its files lag behind the
-    // journal, and must not be imported.
+    // A missing checksum file means that this is the first start after an upgrade. If the latest master has written
+    // journal records to this log, this broker was the slave of an already upgraded master. Its files then lag behind
+    // the journal, and must not be imported.
     if !exports.has_checksum_file()
         && journal
             .last_record()
@@ -140,9 +140,9 @@ fn accept_or_quarantine(name: &str, path: &Path, log: &StoreLog, config: &Broker
 
 fn edit_refusal(log: &StoreLog, config: &BrokerConfig) -> Option<&'static str> {
     if config.store.enable_controller_mode {
-        // With elected masters, refuse edits once the store has taken part in replication and has exported its files.
-        // Damage looks like an edit, and would replace the intact tables of all replicas if this broker were
-        // elected.
+        // With elected masters, refuse edits once the store has taken part in replication and has exported its files. A
+        // damaged file looks like an edited one, and would replace the intact tables of all replicas if this broker
+        // were elected.
         (log.has_epochs() && log.exports.has_checksums()).then_some(
             "it is damaged or was edited, and a set with elections takes changes only from requests such as those of \
              mqadmin",
@@ -176,8 +176,8 @@ fn validation_error(name: &str, path: &Path) -> Option<String> {
         .or_else(|| lacks_table().then(|| format!("it has no {table}")))
 }
 
-/// Replaces `table` by the `built_in` items, overlaid with the file, and then with any change logs of releases up to
-/// 0.1.1.
+/// Rebuilds `table`. It starts from the `built_in` items, applies the file, and then applies any change logs of
+/// releases up to 0.1.1.
 fn import_table<V: Item>(
     exports: &Exports,
     name: &str,

@@ -9,8 +9,8 @@
 //! 2. In the handler, `is_repeat` checks what `end_change` has recorded: the hash is the same, the change is recent,
 //!    and the users have not changed since. `change_local_users` then succeeds without applying the request again.
 //!
-//! A `request` of `None` never counts as a repeat. Callers pass `None` if tools do not send the request to each broker,
-//! or if it cannot revoke a right.
+//! Callers pass `None` in place of the hash if tools do not send the request to each broker, or if it cannot revoke a
+//! right. Such a request never counts as a repeat.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -91,7 +91,8 @@ impl Replication {
 
     /// Changes the users of a master. Blocks on disk I/O.
     ///
-    /// If `request` has just made the last change, `edit` is not called, and the answer only waits for that change.
+    /// If `request` has just made the last change, `edit` is not called, and the response only waits until that change
+    /// is durable.
     pub(crate) fn change_users(
         &self,
         request: Option<RequestHash>,

@@ -6,7 +6,7 @@
 //! once an election result shows that the set has had a master (`set_had_master`). There are three checks:
 //!
 //! - `has_users_to_lead` decides whether the broker's heartbeats offer it for election.
-//! - `admit_election_result` ignores an election that the broker has won nevertheless.
+//! - `admit_election_result` ignores an election that a blocked broker has won.
 //! - `promotion_blocker` refuses a promotion by an operator, without waiting for an election result.
 
 use std::sync::atomic::Ordering;
@@ -49,7 +49,8 @@ impl Replication {
         !is_elected || self.election_blocker().is_none()
     }
 
-    /// A set's first master is never blocked, since there is no broker to get users from.
+    /// Why this broker must not be elected. A set's first master is never blocked, since there is no broker to get
+    /// users from.
     pub(super) fn election_blocker(&self) -> Option<String> {
         let had_master = self.users.as_ref()?.set_had_master.load(Ordering::Relaxed);
         had_master.then(|| self.promotion_blocker())?

@@ -1,6 +1,6 @@
 //! Keeps local changes of `users.json` from being lost when ACL users from the master or the catalog replace them. A
-//! revision file records which users were last replicated; a `users.json` with other changes is first quarantined as
-//! `users.json.kept-N`.
+//! revision file records which users were last replicated; if `users.json` differs from them, it is first quarantined
+//! as `users.json.kept-N`.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -18,8 +18,8 @@ const QUARANTINE_PREFIX: &str = "users.json.kept-";
 /// `number`.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Revision {
-    /// The first revision is 1. Each later number is at least the end offset of the master's commit log at the time it
-    /// sent these users, so that revisions can be compared with log offsets. See `unconfirmed`.
+    /// The first revision is 1. Each later number is at least the end offset that the master's log had when it sent
+    /// these users. So revisions can be compared with log offsets: see `unconfirmed`.
     pub(super) number: i64,
     pub(super) digest: String,
 }

@@ -82,9 +82,8 @@ impl ReplicatedUsers {
         config: &BrokerConfig,
     ) -> Option<Arc<Self>> {
         let control = control.filter(|control| control.users().is_ok())?.clone();
-        // Several masters may use the same `users.json`, but only if their roles are configured and the file lies
-        // outside their stores. In any other case this broker is the file's only writer, so an outside change is an
-        // operator's.
+        // Masters with configured roles may share a `users.json` that lies outside their stores. In any other case no
+        // other broker writes the file, so an outside change must be an operator's edit.
         if config.is_slave()
             || config
                 .users_file()

@@ -179,9 +179,8 @@ impl<'b> UserReceiver<'b> {
     }
 
     /// Requests the users from a master of an earlier release, which does not replicate them. In a rolling upgrade,
-    /// this slave becomes master next, and replicates its users to the old master. That would overwrite the old
-    /// master's users, unless this slave has fetched them first. Returns `None` if the master's address is unknown or
-    /// it has no ACL 2.0.
+    /// this slave becomes master next, and its users then replace the old master's. Those would be lost if it had not
+    /// fetched them. Returns `None` if the master's address is unknown or it has no ACL 2.0.
     async fn fetch(&self) -> Result<Option<Users>, ReceiveError> {
         let Some(master_addresses) = self.ha.master.places() else {
             return Ok(None);

@@ -46,9 +46,9 @@ impl ReplicatedUsers {
             None => 1,
             Some(last) if last.digest == digest => last.number,
             // The users have changed. They are not in the commit log, so truncating the log after a failover does not
-            // undo their change. To tie the two together, the revision number is at least the log's end offset. For
-            // example, a slave that has revision 900 and truncates its log at 800 knows that its users stem from the
-            // discarded history.
+            // undo their change. So that a slave can detect this, the revision number is at least the log's end offset.
+            // For example, a slave that has revision 900 and truncates its log at 800 knows that its users stem from
+            // the discarded history.
             Some(last) => self.log.end().max(last.number.saturating_add(1)),
         };
         self.files
@@ -79,7 +79,8 @@ impl Snapshot {
     }
 }
 
-/// Holds `None`, and does nothing, unless both master and slave have ACL users enabled.
+/// Sends the users to one slave. It holds `None`, and does nothing, unless both master and slave have ACL users
+/// enabled.
 pub(in crate::ha) struct UserSender(Option<Subscription>);
 
 struct Subscription {

@@ -35,7 +35,8 @@ pub(super) struct Boot {
 pub(super) struct ClockStep {
     /// The end of the log before the first step.
     pub(super) log_offset: i64,
-    /// The sum of the steps, forward ones being positive. Records before `log_offset` look too old by this much.
+    /// The sum of the steps, in which a forward step is positive. Records before `log_offset` look too old by this
+    /// much.
     pub(super) total_ms: i64,
     /// The lowest value that the sum has had. Records from `log_offset` on may have been stored while the sum was that
     /// low, so they look too old by at most `total_ms - lowest_ms`.

@@ -8,8 +8,8 @@
 //! 1. 168 hours below offset 5000. This period is *closed*.
 //! 2. 72 hours without an end (`end_offset` is `OPEN`). This last period is *open*, and covers future messages too.
 //!
-//! A restore from a backup is handled alike. A deliberate change of the setting does apply to existing messages.
-//! `is_set_by_admin` marks a period that was set by an admin request instead of a configuration file.
+//! A broker that is restored from a backup does the same. But if an operator changes the setting on purpose, the new
+//! value applies to existing messages too. `is_set_by_admin` marks a period that an admin request has set.
 
 use std::ops::Range;
 
@@ -43,7 +43,8 @@ pub(super) struct RetentionOrigin {
 }
 
 impl RetentionOrigin {
-    /// `hours` is the master's `fileReservedTime`.
+    /// The periods that a master should record. `hours` is its `fileReservedTime`, and `log` is the range of its log's
+    /// offsets.
     pub(super) fn periods_for_master(
         &self,
         recorded: &[RetentionPeriod],
@@ -86,7 +87,7 @@ impl RetentionOrigin {
 
     /// The periods that apply to a slave whose role is configured, not elected. Such a slave normally ignores the
     /// master's open period, since it may deliberately keep less on a smaller disk. Closed periods apply. So does a
-    /// period set by an admin request: the request may have been meant for this slave too, but not have reached it.
+    /// period set by an admin request: the operator may have sent that request to this slave too, without reaching it.
     pub(super) fn periods_for_slave(&self, recorded: &[RetentionPeriod]) -> Vec<RetentionPeriod> {
         let applies = |period: &RetentionPeriod| {
             (period.is_set_by_admin || period.end_offset != RetentionPeriod::OPEN)

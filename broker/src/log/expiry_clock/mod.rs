@@ -42,7 +42,8 @@ use watch::{ClockMonitor, HOUR_MS, Sample, Suspension};
 
 const HISTORY_FILE: &str = "clock.txt";
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
-/// Granularity of the saved lock renewal time: while there are queue locks, the file is rewritten at this interval.
+/// The saved time of lock renewals is rounded up to a multiple of this. So while there are queue locks, `clock.txt` is
+/// rewritten at this interval.
 const LOCKS_STEP_MS: i64 = 5_000;
 
 pub(crate) struct ExpiryClock {
@@ -75,7 +76,7 @@ impl ExpiryClock {
         let has_name_servers = is_system_clock(&clock) && !name_servers_of(&settings).is_empty();
         let expiry_state = journal.tables().expiry.clone();
         let hours = settings.store.file_reserved_time;
-        // The journal is not in use yet; it will start with a snapshot of the metadata tables. That snapshot may be
+        // If the journal is not in use yet, it will start with a snapshot of the metadata tables. That snapshot may be
         // written before the first tick records the retention, so put a non-default retention into the table now.
         if !journal.is_source_of_tables()
             && hours != IMPLIED_RETENTION.hours
@@ -178,7 +179,7 @@ impl ExpiryClock {
         }
     }
 
-    /// For how long the log at an offset is kept, if that is above `fileReservedTime`.
+    /// How many hours the log at `offset` is kept. `None` unless that is longer than `fileReservedTime`.
     fn extended_retention_hours(&self, offset: i64) -> Option<i64> {
         let periods = self
             .retention_periods()

@@ -81,8 +81,8 @@ impl Log {
             match edit {
                 ExpiryEdit::Corrections { .. } => {
                     // While the clock is behind, every new record extends the last correction, including the record
-                    // just written. Recording that extension would extend it again, without end. The monitor uses this
-                    // offset to break the loop.
+                    // just written. Recording that extension would extend it again, without end. So the monitor asks
+                    // for no new record while the log still ends at this offset.
                     self.expiry_clock.monitor.lock().recorded_end = writer.end()
                 }
                 ExpiryEdit::RetentionPeriods(periods) if periods.len() > 1 => tracing::warn!(

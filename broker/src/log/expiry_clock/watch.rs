@@ -30,9 +30,10 @@ const DAY_MS: i64 = 24 * HOUR_MS;
 const TOLERANCE_MS: i64 = 5 * MINUTE_MS;
 /// A clock that stays at its new time for this long is trusted again.
 const PROBATION_MS: i64 = HOUR_MS;
-/// After a longer downtime, expiry waits for the time of a name server.
+/// After a downtime longer than this, expiry waits until a name server has sent its time.
 const SHORT_DOWNTIME_MS: i64 = 2 * HOUR_MS;
-/// A longer downtime counts as a step, since the name servers may share the wrong clock.
+/// A downtime longer than this counts as a step. The name servers cannot confirm it, since their clocks may be just as
+/// wrong.
 const MAX_DOWNTIME_MS: i64 = 60 * DAY_MS;
 /// A name server's time is discarded once it is this much older than the newest answer of any name server.
 const MAX_SILENCE_MS: i64 = 10 * MINUTE_MS;
@@ -145,16 +146,16 @@ impl ClockMonitor {
         {
             self.record_step(downtime_ms, now.clock);
         } else if let Some(boot) = self.same_boot() {
-            // The machine has not rebooted, so compare the wall time at which the monotonic clock was 0 with the saved
-            // one. The difference is a step.
+            // The machine has not rebooted. So the wall time at which the monotonic clock was 0 differs from the saved
+            // one only if the wall clock has jumped.
             let step_ms = (now.clock.wall_ms - now.clock.monotonic_ms).saturating_sub(boot.wall_ms);
             if step_ms > TOLERANCE_MS {
                 self.record_step(step_ms, now.clock);
             }
         } else if downtime_ms > SHORT_DOWNTIME_MS {
             // After a reboot, a long downtime cannot be told from a clock jump, so add a correction for it. An earlier
-            // start may have added one for the same downtime, and stopped before it trusted its clock. Remove that
-            // correction first. It is recognised by a downtime that also began at `seen_ms`.
+            // run may have added a correction for the same downtime, and stopped before it trusted its clock. Remove
+            // that one first. It is recognised because its downtime also began at `seen_ms`.
             let seen_ms = self.history.last_seen_ms;
             let corrections = &mut self.history.corrections;
             corrections
@@ -245,7 +246,7 @@ impl ClockMonitor {
         let suspension = self.suspension();
         // Choose how often to refresh `last_seen_ms`. The next start counts all time since then as downtime.
         //
-        // - During a step: often, because that downtime would be added to the step.
+        // - During a step: often, because the next start adds that downtime to the step.
         // - During other suspensions: never, so that a restart does not trust a doubtful time.
         let save_period_ms = match (self.history.step, suspension) {
             (Some(_), _) => Some(MINUTE_MS),
@@ -268,7 +269,8 @@ impl ClockMonitor {
         }
     }
 
-    /// `wall_ms` is `None` for RocketMQ and earlier releases, which send none.
+    /// Records the time that a name server has sent. `wall_ms` is `None` for name servers of RocketMQ and of earlier
+    /// releases, which send none.
     pub(super) fn record_name_server_time(
         &mut self,
         server: &str,
@@ -351,7 +353,7 @@ impl ClockMonitor {
         }
         // Records from before the first jump now seem too old by the sum of all jumps. Records written since then seem
         // too old by at most the clock's rise from its lowest point. For example, after jumps of -3 h and +5 h, the
-        // errors are 2 h and 5 h.
+        // older records seem 2 h too old, and the newer ones up to 5 h.
         for (offsets, behind_ms) in [
             (0..step.log_offset, step.total_ms),
             (

@@ -1,6 +1,7 @@
 //! Reads the change logs of mini-MQ 0.1.1 and earlier, for upgrades. Those releases saved the topic and group tables as
 //! `topics.json` and `subscriptionGroup.json` (the *table files*), and appended later changes to `NAME.journal-1`,
-//! `NAME.journal-2`, … beside them. After a crash these journal files remain, and have to be replayed.
+//! `NAME.journal-2`, … beside them. These *journal files* are unrelated to the journal in the commit log. After a crash
+//! they remain, and have to be replayed.
 //!
 //! Each line is one change: `CHECKSUM COUNTER TIMESTAMP SIGN JSON`. The checksum has 8 hex digits. Counter and
 //! timestamp are the table's version before the change. The sign is `+` (set) or `-` (remove). The JSON has the table

@@ -52,7 +52,7 @@ pub(crate) enum RecordBody {
     Intact(Bytes),
     Damaged,
     /// Not usable as a journal record. Either it is deleted, or a producer sent it to this topic on a broker without a
-    /// journal. Each journal record points to its predecessor, so the next record shows whether one is missing.
+    /// journal. Skipping it hides no gap, because each journal record points to its predecessor.
     Foreign,
 }
 
@@ -135,7 +135,8 @@ impl StoreLog {
         store
             .log_store()
             .keep_room((store.log().file_size() / RESERVE_DIVISOR) as usize);
-        // Block retention for now. It must not delete the newest snapshot, whose position is reported later.
+        // Keep all log files for now. The cleaner must not delete the newest snapshot, and learns its position only
+        // later.
         store.cleaner().keep_from(Some(PhysicalOffset(0)));
         let mut gap_file = GapFile::open(root)?;
         if let Some(range) = internal::lost_journal_end(&store) {
@@ -157,7 +158,7 @@ impl StoreLog {
         self.gap_file.lock().accept(gaps)
     }
 
-    /// The log range to replace with a replica's bytes in order to repair a gap. It may include other damaged records.
+    /// The log range that must be copied from a replica to repair `gap`. It may include other damaged records.
     pub(crate) fn damaged_range(&self, gap: &Gap) -> Option<Range<i64>> {
         let damaged = self.store.log_store().damage().ranges();
         let mut known = damaged.iter().map(|range| range.from.get()..range.to.get());
@@ -392,8 +393,8 @@ impl JournalLog for StoreLog {
             return Ok(());
         }
         may_block(|| {
-            // Fsync first: once the exports are no longer imported, a power cut must not lose the snapshot that
-            // replaces them. That snapshot also makes the recorded gaps irrelevant.
+            // Fsync first: the next start will ignore the exports, so the snapshot with their data must survive a power
+            // cut. That snapshot also makes the recorded gaps irrelevant.
             self.store.log_store().flush()?;
             self.gap_file.lock().clear()?;
             Ok(self.exports.mark_covered_by_journal()?)

@@ -46,7 +46,7 @@ pub(crate) struct MemoryLogState {
 }
 
 impl MemoryLogState {
-    /// At `max_entries`, fails like a broker that is no longer master.
+    /// Appends an entry. Once the log has `max_entries`, this fails as it would on a broker that is no longer master.
     pub(crate) fn push(&mut self, content: Content) -> Result<Range<i64>, Refusal> {
         let offset = self.entries.len();
         let epoch = self.epoch;
@@ -125,7 +125,7 @@ impl JournalLog for MemoryLog {
             .rfind(|range| range.start < below))
     }
 
-    /// Always `None`: no recovery truncates a damaged last record of this log.
+    /// Always `None`, because this log has no crash recovery that could truncate a record.
     fn lost_tail(&self) -> Option<Range<i64>> {
         None
     }

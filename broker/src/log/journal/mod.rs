@@ -1,10 +1,10 @@
 //! The journal, from which the tables are built. The crate `minimq_journal` has the format of its records.
 //!
-//! A master appends a change and then applies it (`writer`). A broker that starts, follows a master or becomes master
-//! loads the newest snapshot and applies the records after it (`reader`).
+//! A master appends a change and then applies it (`writer`). When a broker starts, follows a master or becomes master,
+//! it loads the newest snapshot and applies the records after it (`reader`).
 //!
-//! One kind of change is applied before it is written: the *progress* of waiting messages, which says which originals
-//! have been delivered. It is journaled in batches:
+//! One kind of change is applied before it is written: the *progress* of waiting messages, which says which of them
+//! have been copied to their topics. It is journaled in batches:
 //!
 //! 1. The master writes the marker `CopiesFollow`.
 //! 2. It appends copies, applies their progress to its tables, and buffers that progress.
@@ -51,7 +51,7 @@ pub(crate) struct Journal<L> {
     log: L,
     tables: Tables,
     state: Mutex<State, { rank::JOURNAL }>,
-    /// The first gap while the source is `Incomplete`. Readable without locking `state`.
+    /// The first gap, while `state.source` is `Incomplete`. Readable without locking `state`.
     gap: watch::Sender<Option<Gap>>,
 }
 
@@ -62,7 +62,7 @@ enum TableSource {
     /// From files, or from a master without a journal. Records are ignored until a snapshot is loaded or written.
     #[default]
     External,
-    /// From all records up to `read_to`.
+    /// From all journal records up to the log offset `State::read_to`.
     Log,
     /// From a log with gaps. Records are ignored until a snapshot is loaded.
     Incomplete,
@@ -139,8 +139,8 @@ impl<L: JournalLog> Journal<L> {
         &self.tables
     }
 
-    /// Locks the state. The holder may be blocked on disk I/O, so any wait beyond a moment must not occupy a worker of
-    /// the runtime.
+    /// Locks the state. The holder may be blocked on disk I/O, so after a short try the wait moves into `may_block`,
+    /// where it holds up no other task.
     fn lock(&self) -> MutexGuard<'_, State, { rank::JOURNAL }> {
         let guard = self
             .state
@@ -227,8 +227,8 @@ impl<L: JournalLog> Journal<L> {
             Change::MessagesDeleted { topic, below } => Some((topic.clone(), *below)),
             _ => None,
         };
-        // A replay passes temporary tables. Their intermediate low watermarks do not go to the store;
-        // `apply_low_watermarks` passes the final ones.
+        // A replay of the journal builds temporary tables. The store must not get their intermediate low watermarks;
+        // `apply_low_watermarks` gives it the final ones.
         let is_replay = !std::ptr::eq(tables, &self.tables);
         let mut watermark_topic = None;
         match &change {

@@ -79,8 +79,8 @@ impl<L: JournalLog> Journal<L> {
     /// state lists the gaps.
     pub(super) fn replay(&self, range: Range<i64>) -> Result<(Tables, State), StoreError> {
         let tables = Tables::empty(self.tables.filters.clone());
-        // A missing record is noticed when the next record's predecessor lies after the last record that was read.
-        // Pretend that a record was read right before the range, so that this works for the first record too.
+        // A record is missing if the next one points to a predecessor that lies after the last record read. Pretend
+        // that a record was read right before the range, so that this works for the first record too.
         let sentinel = range.start - 1..range.start;
         let mut state = State {
             last_record: Some(sentinel.clone()),
@@ -98,9 +98,8 @@ impl<L: JournalLog> Journal<L> {
                 continue;
             };
             // Apply ordinary changes, and the parts of the snapshot at `range.start`; skip the parts of later
-            // snapshots. While a snapshot is being written, headers still point to the complete one before it. So the
-            // first snapshot's parts have two signs: they point below the range, and no end record has set
-            // `state.snapshot` yet.
+            // snapshots. The header of a part still points to the previous complete snapshot. So a part belongs to the
+            // wanted snapshot if its header points below `range`, and no end record has set `state.snapshot` yet.
             let is_of_first_snapshot = state.snapshot.is_none() && header.snapshot < range.start;
             if header.kind == RecordKind::Changes || is_of_first_snapshot {
                 for change in changes {
@@ -191,8 +190,8 @@ impl<L: JournalLog> Journal<L> {
                     }
                 }
                 (RecordKind::Changes | RecordKind::SnapshotPart, _) => {}
-                // For each snapshot, the master forgets the ended transactions whose half messages are deleted. Do the
-                // same.
+                // When the master writes a snapshot, it forgets the ended transactions whose half messages are deleted.
+                // Do the same here.
                 (RecordKind::SnapshotEnd, TableSource::Log) => self
                     .tables
                     .ended_transactions
@@ -225,8 +224,8 @@ impl<L: JournalLog> Journal<L> {
         }
     }
 
-    /// Records a gap if the log has no snapshot and its first files are deleted. The caller knows from the tables'
-    /// exported files that there was a snapshot, so it must have been in those log files.
+    /// Records a gap if the log has no snapshot and its first files are deleted. The caller knows from the exports that
+    /// there was a snapshot, so it must have been in the deleted files.
     pub(crate) fn record_gap_if_snapshot_deleted(&self) {
         let state = &mut *self.lock();
         if state.snapshot.is_none() && self.log.start() > 0 {

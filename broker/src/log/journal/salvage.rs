@@ -92,8 +92,8 @@ impl Journal<StoreLog> {
         let Some(newest) = &state.snapshot else {
             return Ok(false);
         };
-        // The newest snapshot can be reconstructed only if it merely sums up the earlier records. It then ends with
-        // `SnapshotEnd`. A snapshot of imported tables cannot be reconstructed.
+        // The earlier records can stand in for the newest snapshot only if it merely sums them up. It then ends with
+        // `SnapshotEnd`. A snapshot of imported tables has content that they lack.
         let follows_from_older = self
             .last_header_below(newest.end)?
             .is_some_and(|(_, end)| end.kind == RecordKind::SnapshotEnd);

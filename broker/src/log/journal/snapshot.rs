@@ -4,8 +4,8 @@
 //! A snapshot is written in batches ("parts"). The journal's lock is released between them, so the changes of
 //! concurrent requests are interleaved with the parts.
 //!
-//! A reader applies parts and changes in log order. That gives the right tables, because each batch holds the state of
-//! its items as of its position in the log, and overwrites the effect of earlier changes.
+//! A reader applies parts and changes in log order. That gives the right tables, because each part holds its items as
+//! they were when it was appended, and so already includes the changes before it.
 
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ const LOG_PER_SNAPSHOT: i64 = 64;
 const CHANGES_PER_BATCH: usize = 4;
 /// The size estimate for a change without a list of queues, in units of one queue offset.
 const ITEM_COST: usize = 16;
-/// With more room on the disk than this, a snapshot is not measured before it is written.
+/// If the disk has more free bytes than this, a snapshot is written without first checking that it fits.
 const PLENTY_OF_ROOM: i64 = 1 << 30;
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
@@ -54,8 +54,8 @@ impl<L: JournalLog> Journal<L> {
         written
     }
 
-    /// Fails if a whole snapshot would not fit on the disk. An incomplete snapshot is useless, and would take the last
-    /// space from acknowledgements and deletions.
+    /// Fails if a whole snapshot would not fit on the disk. An incomplete snapshot is useless, and would use up the
+    /// space that acknowledgements and deletions need.
     pub(super) fn refuse_snapshot_without_room(&self) -> Result<(), Refusal> {
         let room = self.log.free_bytes();
         if room >= PLENTY_OF_ROOM {
@@ -81,7 +81,7 @@ impl<L: JournalLog> Journal<L> {
         Err(Refusal::error(remark).with_kind(RefusalKind::DiskFull))
     }
 
-    /// An item is a list of changes that must stay in one batch.
+    /// The tables as snapshot *items*. An item is a list of changes that must stay in one batch.
     fn table_items(&self) -> impl Iterator<Item = Vec<Change>> {
         let version = Change::TopicsVersion(self.tables.topics.version());
         let deleted = self.log.deleted_topics().into_iter();
@@ -96,7 +96,7 @@ impl<L: JournalLog> Journal<L> {
     }
 
     /// The snapshot items that hold the next offsets of all consume queues. A broker normally learns those from the
-    /// messages in its log. A new slave cannot, if all messages of a queue were deleted before it began to copy.
+    /// messages in its log. A new slave cannot do that if all messages of a queue were deleted before it began to copy.
     fn queue_end_items(&self) -> impl Iterator<Item = Vec<Change>> {
         let ends = self.log.topics_with_offsets().into_iter().map(|topic| {
             let change = |ends: &[(i32, i64)]| Change::QueueEnds {
@@ -128,7 +128,7 @@ impl<L: JournalLog> Writer<'_, L> {
         let len = snapshot.end - snapshot.start;
         let end = self.journal.log.end();
         let is_in_old_file = snapshot.end / file_size < end / file_size;
-        // One line for each reason:
+        // Each line of the condition below is one reason:
         // 1. The changes since the last snapshot are larger than the snapshot.
         // 2. The snapshot keeps old log files from being deleted, here or at the slaves.
         // 3. The start of the log is deleted, so a new slave needs the queue ends, but none were written with or after
@@ -163,7 +163,8 @@ impl<L: JournalLog> Writer<'_, L> {
             return Ok(());
         }
         self.write_buffered()?;
-        // A broker that starts from this snapshot would miss an earlier `CopiesFollow` marker, so close it now.
+        // A broker that starts from this snapshot would miss an earlier `CopiesFollow` marker, so cancel the marker
+        // now.
         if self.state.copies_from.is_some() {
             self.write([Change::CopiesRecorded])?;
         }
@@ -171,7 +172,7 @@ impl<L: JournalLog> Writer<'_, L> {
         self.state.snapshot_started_at = Some(started_at);
         let written = self.append_snapshot(RecordKind::SnapshotEnd, |writer| {
             pause(writer);
-            // This broker became a slave during the pause, which has reset `snapshot_started_at`.
+            // If this broker became a slave during the pause, `snapshot_started_at` has been reset.
             if writer.state.snapshot_started_at != Some(started_at) {
                 return Err(not_master());
             }

@@ -1,4 +1,4 @@
-//! Non-blocking views of the journal's state for the periodic maintenance, and the catch-up step of a slave.
+//! Lets the periodic maintenance inspect the journal's state without blocking, and apply new records on a slave.
 
 use std::ops::Range;
 
@@ -29,8 +29,8 @@ pub(crate) enum Activity<'j, L> {
 }
 
 impl<L: JournalLog> Journal<L> {
-    /// `inspect` runs under the journal's lock. If the lock is taken, `inspect` is not called, and the caller tries
-    /// again at its next tick.
+    /// Calls `inspect` under the journal's lock. If another thread holds that lock, `inspect` is not called, and the
+    /// caller tries again at its next tick.
     pub(crate) fn try_with_retention_needs(&self, inspect: impl FnOnce(RetentionNeeds)) {
         let Some(state) = self.state.try_lock() else {
             return;

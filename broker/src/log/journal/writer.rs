@@ -86,8 +86,8 @@ impl<L: JournalLog> Writer<'_, L> {
         }
     }
 
-    /// Writes a snapshot if the tables were not loaded from the journal, but for example from the JSON files in
-    /// `config/`. Later changes need that snapshot as their base.
+    /// Writes a snapshot if the tables came from outside the journal, for example from the JSON files in `config/`.
+    /// Later changes need that snapshot as their base.
     pub(crate) fn ensure_initial_snapshot(&mut self) -> Result<(), Refusal> {
         if self.state.source != TableSource::Log {
             self.journal.refuse_snapshot_without_room()?;
@@ -109,8 +109,8 @@ impl<L: JournalLog> Writer<'_, L> {
     /// `CopiesFollow` marker precedes them.
     pub(crate) fn before_copies(&mut self) -> Result<(), Refusal> {
         self.ensure_initial_snapshot()?;
-        // A recent marker covers these copies too. An old one, which a failed append may have left behind, does not: a
-        // new master scans only the log near the marker.
+        // A recent marker covers these copies too. But a failed append may have left an old marker open. That is not
+        // enough, because a new master scans only `copy_scan_len` bytes after the marker.
         let log = &self.journal.log;
         if self
             .state
@@ -203,7 +203,8 @@ impl<L: JournalLog> Writer<'_, L> {
         Ok(first_record_offset)
     }
 
-    /// Applies and drains `changes` after the append. Returns the record's offset.
+    /// Appends the encoded changes in `bytes` as one record, and then applies and drains `changes`. Returns the
+    /// record's offset.
     fn append_and_apply(
         &mut self,
         kind: RecordKind,
