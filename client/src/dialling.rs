@@ -26,7 +26,7 @@ const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) struct Dialler {
     pub(crate) name_servers: Arc<NameServers>,
-    /// Whether servers in this process are reached by their local instead of their advertised addresses.
+    /// Whether the client dials a server that runs in this process at its local address, instead of the advertised one.
     pub(crate) uses_local_addresses: bool,
 }
 
@@ -73,7 +73,7 @@ impl Dialler {
         } else if let Some(broker) = fingerprints.broker_of(addr)
             // `addr` is a filter server. It has no fingerprint, but runs beside its broker, so the broker is probed
             // instead. An existing connection to the broker was verified when it opened, so it needs no probe. If the
-            // probe fails without an answer, the filter server is accepted.
+            // broker does not answer the probe, the filter server is accepted.
             && remoting.connection(&broker).is_none()
             && let Ok(probe) = attempt.dial(&broker).await
             && let Ok(false) = self.is_expected_broker(&broker, &probe, remoting).await

@@ -10,8 +10,8 @@ use minimq_protocol::name::ClientNameError;
 use minimq_protocol::refusal::{self, RefusalKind};
 use minimq_remoting::{CallError, SendError, TlsError};
 
-/// The remark of [`Error::Refused`] may end with ` [refusal: KIND]`, which `refusal_kind` parses. The kind is kept in
-/// the text because a new field in that variant would be a breaking change.
+/// The remark (the server's text) in [`Error::Refused`] may end with ` [refusal: KIND]`, which `refusal_kind` parses.
+/// The kind is kept in the text because a new field in that variant would be a breaking change.
 const REFUSAL_KIND_PREFIX: &str = " [refusal: ";
 /// Brokers of mini-MQ 0.1.1 send no refusal kind. These substrings of their remarks identify `RefusalKind::NotMaster`.
 const LEGACY_NOT_MASTER_REMARKS: [&str; 2] = [
@@ -19,7 +19,7 @@ const LEGACY_NOT_MASTER_REMARKS: [&str; 2] = [
     "its master takes the messages",
 ];
 
-/// The reason in [`Error::NameServers`] if a name server runs, but gives no routes.
+/// The reason that [`Error::NameServers`] gives if a name server runs, but is cut off from the majority.
 pub const LONE_NAME_SERVER: &str =
     "gives no routes, because it cannot reach a majority of the name servers";
 
@@ -56,7 +56,7 @@ pub enum Error {
         /// The error of the earlier message.
         source: Box<Error>,
     },
-    /// No name server has answered, or the one that has is cut off from the others.
+    /// No name server has answered, or the answering one is cut off from the others and gives no routes.
     #[error("{}", describe_name_servers(.tried, .source))]
     NameServers {
         /// The addresses tried, joined by `;`.
@@ -104,7 +104,7 @@ pub enum Error {
         /// What the broker said.
         reason: String,
     },
-    /// A broker hands out no further messages to this group at present.
+    /// A broker has reached a limit of receive mode, and hands out no further messages to this group at present.
     #[error("{addr} has reached a limit: {reason}")]
     ReceiveLimit {
         /// The broker.
@@ -338,7 +338,8 @@ fn replace_faq_link(remark: &str) -> String {
 }
 
 impl Error {
-    /// Whether a broker does not know the present subscription yet. The next heartbeat tells it.
+    /// Whether a broker has refused because it does not know the consumer's current subscription yet. The next
+    /// heartbeat sends it the subscription.
     pub(crate) fn is_subscription_unknown(&self) -> bool {
         use minimq_protocol::code::response;
         let codes = [

@@ -52,9 +52,9 @@ pub(crate) async fn wait(requests: Vec<PendingRequest>, timeout: Duration) {
     }
 }
 
-/// Serialises the requests that send the client's current state to servers. Each server has at most one update in
-/// flight, so that an old state cannot overtake a new one. At most one more update waits, so that updates do not pile
-/// up.
+/// Runs *updates* one after another. An update is a request that tells a server the client's current state, such as a
+/// heartbeat. Each server has at most one update in flight, so that an old state cannot overtake a new one. At most one
+/// more update waits, so that updates do not pile up.
 #[derive(Default)]
 pub(crate) struct StateUpdates(DashMap<String, Arc<ServerUpdates>>);
 

@@ -69,8 +69,8 @@ impl Filter {
     /// | conditions | `AND`, `OR`, `NOT (…)` |
     ///
     /// Property names and texts are case-sensitive, operators are not. `CONTAINS`, `STARTSWITH` and `ENDSWITH` behave
-    /// as in RocketMQ 5.x: if the property is missing or the text in quotes is empty, both `a CONTAINS 'x'` and
-    /// `a NOT CONTAINS 'x'` are false.
+    /// as in RocketMQ 5.x: if the property is missing or the text in quotes is empty, the condition is false, with or
+    /// without its `NOT`.
     ///
     /// ```
     /// # use minimq_client::Filter;
@@ -134,7 +134,7 @@ pub(crate) struct Subscription {
 impl Subscription {
     pub(crate) fn new(topic: String, filter: Filter) -> Result<Self> {
         let text = match &filter.kind {
-            // With blanks around it, `*` would be a tag that no message has.
+            // Trim the text. Otherwise a `*` with spaces around it would be read as a tag, and match no message.
             Kind::Tags(text) => Some(text.trim()),
             _ => None,
         };

@@ -17,7 +17,8 @@ impl std::panic::RefUnwindSafe for HandlerFailure {}
 #[derive(Debug, Default)]
 struct FailureDetails {
     text: Option<String>,
-    /// Why the body could not be decoded. The `Error::Undecodable` given to the handler shares this `Arc`.
+    /// Why the body could not be decoded. The `Error::Undecodable` given to the handler shares this `Arc`, so the
+    /// reference count shows whether that error still exists.
     decode_error: Option<Arc<str>>,
 }
 

@@ -29,7 +29,8 @@ impl Core {
         self.heartbeat_requested.notify_one();
     }
 
-    /// Also uploads the consumers' filters. Once one server has answered, waits only briefly for the rest.
+    /// Sends a heartbeat to the brokers, and uploads the consumers' WebAssembly filters. Once one server has answered,
+    /// waits only briefly for the rest.
     pub(crate) async fn heartbeat(&self) {
         let mut requests = self.start_heartbeats();
         requests.extend(self.start_uploads());
@@ -176,8 +177,8 @@ fn heartbeat_request(body: bytes::Bytes) -> Command {
     heartbeat.with_ext(ClientVersions::FIELD, VERSION)
 }
 
-/// Starts a round of heartbeats and uploads periodically and on request, without waiting for the answers. Ends when the
-/// client is dropped.
+/// Starts a round of heartbeats and filter uploads periodically, and after `request_heartbeat`. Does not wait for the
+/// answers. Ends when the client is dropped.
 pub(crate) async fn send_heartbeats(core: Weak<Core>) {
     while let Some(core) = core.upgrade() {
         core.start_heartbeats();

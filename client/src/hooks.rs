@@ -123,7 +123,7 @@ pub trait SendHook: Send + Sync {
         Ok(())
     }
 
-    /// Called after each attempt, whether or not the broker has answered.
+    /// Called after each attempt, whether or not the broker has answered. Not called for one-way sends.
     fn after(&self, sending: &Sending<'_>, sent: &Sent<'_>) {
         let _ = (sending, sent);
     }

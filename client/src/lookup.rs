@@ -17,7 +17,7 @@ use crate::name_servers::is_closed;
 use crate::route::{Route, any_address};
 use crate::route_table::FailedFetch;
 
-/// Shortest time between two refreshes of a route after errors of a consumer.
+/// Shortest time between two route refreshes that are triggered by errors.
 const MIN_ERROR_REFRESH_INTERVAL: Duration = Duration::from_millis(700);
 
 impl Core {
@@ -107,7 +107,7 @@ impl Core {
         }
     }
 
-    /// Refreshes the route in the background if the answer shows that a former master has forwarded the request.
+    /// Refreshes the route in the background if a former master has forwarded the request to the new master.
     pub(crate) fn refresh_route_if_forwarded(self: &Arc<Self>, answer: &Command, topic: &str) {
         if answer.ext.contains(minimq_protocol::refusal::FORWARDED) {
             let (core, topic) = (self.clone(), topic.to_owned());
@@ -160,8 +160,8 @@ impl Core {
     pub(crate) async fn refresh_routes(&self, topics: &[String], max_age: Duration) {
         for chunk in topics.chunks(8) {
             join_all(chunk.iter().map(|topic| async move {
-                // Brokers create retry topics and those with a provisional route on demand, so such a topic may not
-                // exist yet.
+                // Do not log the failure for a retry topic, or for a topic with a provisional route. Brokers create
+                // these topics on demand, so they may not exist yet.
                 if let Err(error) = self.refresh_route(topic, max_age).await
                     && !(self.is_provisional(topic) || topic.starts_with(name::RETRY_PREFIX))
                 {
@@ -172,8 +172,9 @@ impl Core {
         }
     }
 
-    /// Refreshes after errors are rate-limited, because all queues of a broker fail together. Failed refreshes count
-    /// towards the limit too, since the name servers may not know the topic for a while.
+    /// Refreshes the route after a request has failed. This is rate-limited, because all queues of a broker fail
+    /// together. Failed refreshes count towards the limit too, since the name servers may not know the topic for a
+    /// while.
     pub(crate) async fn refresh_route_after_error(&self, topic: &str) {
         if self
             .routes
@@ -238,7 +239,7 @@ impl Core {
             .await
     }
 
-    /// The address that stores the offsets of a queue: the master, or a slave if there is no master.
+    /// The broker to ask for the offsets of a queue: the master, or a slave if there is no master.
     pub(crate) async fn master_or_slave(&self, queue: &MessageQueue) -> Result<String> {
         let broker_name = &queue.broker_name;
         match self.master(&queue.topic, broker_name).await {

@@ -100,9 +100,9 @@ impl Message {
         self
     }
 
-    /// Delays the delivery. By default levels 1 to 18 are 1 s, 5 s, 10 s, 30 s, 1 to 10 min, 20 min, 30 min, 1 h and
-    /// 2 h, and 0 means no delay. `messageDelayLevel` can add higher levels. A level that the broker does not have is
-    /// refused.
+    /// Delays the delivery. By default, levels 1 to 18 are 1 s, 5 s, 10 s, 30 s, each minute from 1 to 10, 20 min, 30
+    /// min, 1 h and 2 h. Level 0 means no delay. The broker's setting `messageDelayLevel` can add higher levels. A
+    /// level that the broker does not have is refused.
     pub fn delay_level(mut self, level: i32) -> Self {
         self.delay_level = level;
         self
@@ -143,7 +143,7 @@ impl Message {
             .any(|(name, _)| WISHES.contains(name))
     }
 
-    /// Whether the application has set a timer property directly, with `property`.
+    /// Whether the application has set one of the `WISHES` through the method `property`.
     fn has_user_timer_property(&self) -> bool {
         self.user_properties
             .iter()
@@ -323,7 +323,7 @@ impl Message {
         Ok(())
     }
 
-    /// Visits the properties in order, except for the unique key.
+    /// Visits the properties in order, except for `UNIQ_KEY`, which holds the unique id.
     fn each_property(&self, mut visit: impl FnMut(&str, &str)) {
         for (name, value) in &self.user_properties {
             visit(name, value);
@@ -343,7 +343,7 @@ impl Message {
         visit(name::WAIT, if self.no_wait { "false" } else { "true" });
     }
 
-    /// Length of the properties text with an empty unique key, without creating the text.
+    /// The length that the encoded properties would have with an empty unique id.
     pub(crate) fn properties_len(&self) -> usize {
         // Each property has two separator bytes.
         let mut len = name::UNIQ_KEY.len() + 2;
@@ -351,7 +351,7 @@ impl Message {
         len
     }
 
-    /// Fails if the text is too long for a record.
+    /// Encodes the properties. Fails if they are too long for a broker to store.
     pub(crate) fn properties(&self, unique_key: &str) -> Result<PropertiesBuf> {
         let mut text = PropertiesBuf::new();
         self.put_properties(&mut text, unique_key)?;

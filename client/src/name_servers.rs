@@ -1,5 +1,5 @@
-//! The client's list of name servers or gateways. Lookups go to a preferred server, and fail over if it does not answer
-//! (`MQClientAPIImpl` of RocketMQ 4.9.8).
+//! The client's list of name servers or gateways. Lookups go to a preferred server, and to the others if it does not
+//! answer (`MQClientAPIImpl` of RocketMQ 4.9.8).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -79,7 +79,7 @@ impl NameServers {
     }
 
     /// Returns the address of the first server that answers, and its answer. If the preferred server fails or is slow,
-    /// the others are asked too, each once, so the request must be read-only.
+    /// the others are asked too, each once. Several servers may thus get the request, so it must be read-only.
     pub(crate) async fn call(
         &self,
         remoting: &Remoting,

@@ -17,7 +17,7 @@ use crate::error::Result;
 /// Which of a queue's brokers may answer an offset query.
 #[derive(Clone, Copy)]
 pub(crate) enum OffsetSource {
-    /// Only the master. Needed to position a consumer, because a slave may be far behind.
+    /// Only the master. A consumer's start offset must come from there, because a slave may be far behind.
     Master,
     /// The master, or a slave while there is no master.
     Any,

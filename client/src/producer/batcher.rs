@@ -1,6 +1,6 @@
 //! Automatic batching for `Producer::send_batched`. Each message is encoded directly into the open batch of its topic,
-//! and its sender waits for the result of the whole batch. Messages that wait for flush and replication
-//! (`waits_for_store`) are batched separately from those that do not.
+//! and its *sender*, the calling task, waits for the result of the whole batch. Messages that wait for flush and
+//! replication (`waits_for_store`) are batched separately from those that do not.
 //!
 //! A message takes this path:
 //!
@@ -120,8 +120,8 @@ impl<'p> BatchedSend<'p> {
                 let deadline = batcher.batching.deadline(shared.settings.timeout);
                 batcher.wait_for_room(shared).await?;
                 let slot = batcher.put(shared, message)?;
-                // This message has waited for room, so it needs its own deadline. Its batch still gets the whole
-                // timeout, because the batch's other messages may not have waited.
+                // This message has spent part of its timeout waiting for room, so it needs its own deadline. Its batch
+                // still gets the whole timeout, because the batch's other messages may not have waited.
                 let receipt = timeout_at(deadline, poll_fn(|cx| slot.poll(cx))).await;
                 receipt.map_err(|_| Error::Timeout {
                     what: "the message had to wait for room in a batch, and got no answer"
@@ -199,7 +199,8 @@ impl Batcher {
         slot.inspect_err(|_| self.capacity.add_permits(1))
     }
 
-    /// Also sends the batches that the message has closed, after the lock on `open` is released.
+    /// Appends a valid message to its open batch. If that closes any batches, sends them after releasing the lock on
+    /// `open`.
     fn validate_and_append(
         &self,
         shared: &Arc<ProducerState>,

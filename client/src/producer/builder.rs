@@ -127,10 +127,9 @@ impl ProducerBuilder {
 
     /// Timeout of one attempt.
     ///
-    /// By default, a send that could go to another broker abandons one of its attempts early, and tries the other
-    /// broker. It does so after a third of [`timeout`](Self::timeout) or 30 s, whichever is less. The first broker may
-    /// still store the message. Any other attempt may take all the remaining time. Pass `Duration::MAX` to never give
-    /// up early.
+    /// By default, a send that could go to another broker waits only a third of [`timeout`](Self::timeout), and at most
+    /// 30 s, before it tries that other broker. It gives up early like this only once. The first broker may still store
+    /// the message. Any other attempt may take all the remaining time. Pass `Duration::MAX` to never give up early.
     ///
     /// After a broker has timed out, sends that can choose their broker avoid that broker until it answers again.
     pub fn attempt_timeout(mut self, timeout: Duration) -> Self {
@@ -161,7 +160,7 @@ impl ProducerBuilder {
         self
     }
 
-    /// Limit of a body, also for a batch: 4 MiB by default.
+    /// Maximum size of a message's body, and of a whole batch: 4 MiB by default.
     pub fn max_message_size(mut self, bytes: usize) -> Self {
         self.settings.max_message_size = bytes;
         self
@@ -281,8 +280,8 @@ impl ProducerBuilder {
         let mut keyed_batching = self.settings.batching.unwrap_or_default();
         keyed_batching.max_bytes = keyed_batching.max_bytes.min(self.settings.max_message_size);
         let (features, kind) = (self.core.settings.features, self.settings.compression);
-        // A missing codec is an error only if the application asked for compression. A threshold of `usize::MAX` means
-        // off.
+        // A missing codec is an error only if the application asked for compression. A threshold of `usize::MAX` turns
+        // compression off.
         match features.require(kind.feature(), "compression") {
             Err(_) if !self.wants_compression => self.settings.compression_threshold = usize::MAX,
             Err(missing) if self.settings.compression_threshold != usize::MAX => {

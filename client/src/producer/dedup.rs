@@ -21,12 +21,13 @@ use crate::route::Route;
 
 const CACHE_TTL: Duration = Duration::from_secs(5);
 const MAX_LOOKUP_TIME: Duration = Duration::from_secs(1);
-/// How long a set that has left the route remains the home of its ids. The proxy uses the same time.
+/// After a set has left the route, it remains the home of its ids for this long. The proxy uses the same time.
 const HOME_GRACE_PERIOD: Duration = Duration::from_secs(600);
 
 pub(super) fn may_have_stored(error: &Error) -> bool {
     match (error.refusal_kind(), error.code()) {
-        // Of the refusals that have a kind, only a store failure can happen after the message was written.
+        // A mini-MQ broker has named the cause of its refusal. Only `StoreFailed` can occur after the message was
+        // written.
         (Some(kind), _) => kind == RefusalKind::StoreFailed,
         // `SYSTEM_ERROR` may come from a broker that forwarded the send to its master. `SYSTEM_BUSY` is also used for a
         // message that was stored without confirmed flush or replication.
@@ -37,7 +38,7 @@ pub(super) fn may_have_stored(error: &Error) -> bool {
 
 impl ProducerState {
     /// Whether the topic deduplicates. If no broker answers, returns the cached value, or `None` if nothing is cached.
-    /// Fails if another send's lookup holds the cache entry beyond `deadline`.
+    /// Fails if another send is still asking the brokers at `deadline`.
     pub(super) async fn has_dedup_window(
         &self,
         topic: &str,

@@ -1,4 +1,4 @@
-//! Checks, before a send, that the broker supports the message's delay.
+//! Checks, before a send, that the broker supports the message's delay level or, for a timed message, has timers.
 //!
 //! A broker silently treats a delay level above its highest as the highest. A user who passes 60, meaning seconds,
 //! would by default get two hours. So for a level beyond the default list, the client first asks for the broker's list.
@@ -21,7 +21,7 @@ impl Outgoing {
 }
 
 impl ProducerState {
-    /// Any level passes if the broker's levels cannot be read.
+    /// If the broker's list of levels cannot be read, any level is accepted.
     pub(super) async fn check_delay_level(&self, addr: &str, outgoing: &Outgoing) -> Result<()> {
         if outgoing.is_timed {
             return self.core.require_timer_support(addr, &outgoing.topic).await;

@@ -151,7 +151,7 @@ impl<'p> FastSend<'p> {
         }
     }
 
-    /// `waited` is as in `State::New`.
+    /// If the send has already waited for a permit, `waited` holds the start of that wait, and the permit.
     fn begin(
         &self,
         message: Message,
@@ -304,7 +304,7 @@ impl<'p> Attempt<'p> {
             return ControlFlow::Break(result);
         }
         if result.as_ref().is_err_and(is_over_quota) {
-            // Nothing was stored, so the send begins again on the path that waits for quotas.
+            // Nothing was stored, so the send begins again on the slow path, which waits for the quota.
             return ControlFlow::Continue(State::Slow(Box::pin(async move {
                 let _permit = self.permit;
                 let outgoing =

@@ -24,8 +24,8 @@ use crate::message::Message;
 use crate::stats::ProducerFigures;
 
 /// Sends messages. Cheap to clone. When the last clone is dropped, the producer leaves its group. All send methods take
-/// the message by value. They wait while too many sends are in flight or a broker's rate quota is exceeded, and fail
-/// after the timeout set in the builder.
+/// the message by value. A send waits while too many others are in flight, or while a broker's quota is exceeded. It
+/// fails after the timeout set in the builder.
 ///
 /// A message may be stored even if its send has failed, unless [`Error::never_sent`] is true. If the producer repeats
 /// an attempt, the message may be stored twice, with the same unique id. A topic with the attribute `dedup.window`
@@ -152,7 +152,7 @@ impl Producer {
     }
 
     /// Sends a message in a message group, whose messages keep their order. A message group is unrelated to the
-    /// producer group. Consumers that receive in order get one message of a group at a time, and a failing message
+    /// producer group. Ordered consumers in receive mode get one message of a group at a time, and a failing message
     /// holds up only its own group. The queue is chosen as by [`send_keyed`](Self::send_keyed), with `group` as the
     /// key.
     pub async fn send_in_group(&self, group: &str, message: Message) -> Result<SendReceipt> {
@@ -461,7 +461,7 @@ impl ProducerState {
         }
     }
 
-    /// Lets another producer use the group. Returns false if that was already done.
+    /// Lets another producer of this client take the group name. Returns false if the name was already released.
     fn release_group_name(&self) -> bool {
         let first = !self.has_left_group.swap(true, Ordering::AcqRel);
         if first {

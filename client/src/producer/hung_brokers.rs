@@ -84,8 +84,8 @@ impl ProducerState {
             .spawn(probing.run_until_cancelled_owned(probe));
     }
 
-    /// Runs a step that comes before the message is sent, such as connecting. Its timeout is returned as a connect
-    /// error, so that the message counts as never sent.
+    /// Runs a step that comes before the message is sent, such as connecting. If the step exceeds `limit`, returns a
+    /// connect error, so that the message counts as never sent.
     pub(super) async fn run_step_with_timeout(
         &self,
         limit: Duration,
@@ -103,7 +103,8 @@ impl ProducerState {
     }
 }
 
-/// Ends when the queue's current master answers or leaves the routes.
+/// Probes the master of the queue's broker set until it answers or has left the routes. The broker then no longer
+/// counts as hung.
 async fn probe(core: Weak<Core>, hung: Arc<HungBrokers>, queue: MessageQueue) {
     loop {
         tokio::time::sleep(PROBE_INTERVAL).await;

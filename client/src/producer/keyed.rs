@@ -1,4 +1,4 @@
-//! Hashes a message's sharding key to a queue, so that messages with the same key keep their order.
+//! Hashes the key of `send_keyed` to a queue, so that messages with the same key keep their order.
 //!
 //! By default the key selects among the writable queues of the topic's current route, so keys move when a broker goes
 //! down. The setting `strict_order` uses a stable list instead: the topic's order configuration or, if it has none, the

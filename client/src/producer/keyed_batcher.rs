@@ -38,7 +38,7 @@ impl PendingQueues {
 }
 
 impl SendWaiter {
-    /// `None` if it is too late to wait for an answer.
+    /// The time until the deadline, or `None` if too little is left to send the message and get an answer.
     fn time_left(&self, now: Instant) -> Option<Duration> {
         let left = self.deadline.saturating_duration_since(now);
         (left > MIN_REMAINING_TIME).then_some(left)
@@ -135,7 +135,8 @@ pub(super) async fn send(
     };
     let timeout_text =
         || "there was no route, or no batch was sent to make room for another message".to_owned();
-    // `acquire_within` serves only as a timeout here. The outer error is that timeout, the inner one is from `enqueue`.
+    // `acquire_within` serves only as a timeout here. The first `?` returns that timeout, and the second the error of
+    // `enqueue`.
     acquire_within(
         async { Ok(enqueue.await) },
         shared.settings.timeout,

@@ -41,7 +41,8 @@ impl ProducerState {
                 .attempt_timeout(can_fail_over, timeout)
                 .min(remaining());
             let attempt = self.attempt_oneway(outgoing, queue, &addr);
-            // A timeout is reported as a failure to connect (`Error::Call`), so it is retried too.
+            // `run_step_with_timeout` reports a timeout as a failure to connect (`Error::Call`), so a timeout is
+            // retried too.
             match self
                 .run_step_with_timeout(attempt_timeout, queue, &addr, attempt)
                 .await

@@ -70,7 +70,8 @@ pub(super) struct BatchOutcome {
     pub(super) wakers: Mutex<Vec<Option<Waker>>>,
 }
 
-/// The receipt of a whole batch, with indexes into its comma-separated lists.
+/// The receipt of a whole batch, from which each message's own receipt is cut. Its ids are comma-separated lists, with
+/// one part for each message.
 pub(super) struct BatchReceipt {
     combined: SendReceipt,
     /// The end position of each id in `combined.id`. Empty for a single message.
@@ -131,7 +132,7 @@ impl BatchReceipt {
     }
 }
 
-/// Empty if there are fewer parts.
+/// The part at `index` of a comma-separated list whose parts end at `ends`. Empty if there are fewer parts.
 pub(super) fn nth_part<'a>(joined: &'a str, ends: &[usize], index: usize) -> &'a str {
     let begin = match index.checked_sub(1) {
         Some(before) => ends.get(before).map(|end| end + 1),

@@ -14,7 +14,8 @@ use tokio::time::Instant;
 
 use crate::random;
 
-/// `(minimum latency, time to avoid the broker)`, both in ms, from the highest latency down.
+/// How long a slow broker is avoided. Each pair is `(latency, time to avoid)` in ms. The first pair whose latency the
+/// broker has reached applies.
 const AVOID_MS_BY_LATENCY: [(u64, u64); 7] = [
     (15_000, 600_000),
     (3_000, 180_000),

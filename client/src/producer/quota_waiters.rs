@@ -93,10 +93,11 @@ impl WaitQueue {
         }
     }
 
-    /// Counts a send as in flight, and returns the request flag with which the broker keeps the order. If another send
-    /// is in flight, the flag is `FLAG_FOLLOWS`, and the broker refuses this send if it has refused an earlier one. The
-    /// first send after a refusal has `FLAG_RESUMES`, which makes the broker accept sends again. Otherwise the flag is
-    /// 0.
+    /// Counts a send as in flight, and returns the request flag with which the broker keeps the order.
+    /// - `FLAG_FOLLOWS` if another send is in flight. The broker then refuses this send if it has refused an earlier
+    ///   one.
+    /// - `FLAG_RESUMES` if none is in flight and the queue is throttled. The broker then accepts sends again.
+    /// - Otherwise 0.
     fn start_send(&mut self) -> i32 {
         self.in_flight += 1;
         if self.in_flight > 1 {
@@ -130,8 +131,8 @@ impl QuotaWaiter<'_> {
         }
     }
 
-    /// When to check again if the send is not woken earlier. `None` if it may start now. Fails with the latest refusal
-    /// if the queue is throttled at `give_up_at`.
+    /// Returns `None` if the send may start now, or else the time at which to check again. Fails with the latest
+    /// refusal if the queue is still throttled at `give_up_at`.
     fn blocked_until(
         &self,
         wait_queue: &WaitQueue,
@@ -179,7 +180,7 @@ impl QuotaWaiter<'_> {
         .await
     }
 
-    /// The send keeps its original position.
+    /// Throttles the wait queue, and puts the send back into it at its original position.
     pub(super) fn record_refusal(&mut self, refusal: Command, wait: Duration) {
         let mut by_key = self.wait_queues.by_key.lock();
         let wait_queue = by_key.entry(self.key).or_default();

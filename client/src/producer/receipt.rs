@@ -11,9 +11,9 @@ use crate::core::header_of;
 use crate::error::{Error, Result};
 use crate::settings::Settings;
 
-/// Marks a `transaction_id` that also carries placements, in the form `repeats=PLACEMENTS USUAL_VALUE`. The placements
-/// are packed into that field because adding a field to `SendReceipt` would break programs that construct or
-/// destructure it.
+/// If a send had duplicates, the receipt's `transaction_id` has the form `repeats=PLACEMENTS ID`, where `ID` is the
+/// broker's transaction id or recall handle, if any. The placements are packed into that field because adding a field
+/// to `SendReceipt` would break programs that construct or destructure it.
 const DUPLICATES_PREFIX: &str = "repeats=";
 
 /// How a message was stored.
@@ -76,7 +76,8 @@ impl SendReceipt {
             .collect()
     }
 
-    /// Splits `transaction_id` into the placements and its usual value. `None` if the send had no duplicates.
+    /// Splits `transaction_id` into the placements and the id that the broker gave. `None` if the send had no
+    /// duplicates.
     fn split_transaction_id(&self) -> Option<(&str, &str)> {
         self.transaction_id
             .as_ref()?

@@ -7,7 +7,7 @@
 //! - `Any`: the producer chooses the queue, and prefers another broker.
 //! - `Selected`: a function chooses the queue, anew for each attempt.
 //! - `Queue`: the queue is fixed. An attempt that may have stored the message is not repeated, unless the send is
-//!   pinned.
+//!   pinned (see below).
 //!
 //! Only the broker set that has the first copy recognises a duplicate. So after an attempt that may have stored the
 //! message, a send to a deduplicating topic is *pinned*: all retries go to that attempt's queue.
@@ -44,8 +44,8 @@ const MAX_BACKOFF: Duration = Duration::from_millis(150);
 /// Between attempts, a route is fetched again if it is older than this.
 const MAX_ROUTE_AGE: Duration = Duration::from_millis(100);
 
-/// A send that had to wait for a permit or an earlier batch starts only if more than this time is left, because calls
-/// may time out 2 ms early.
+/// A send that had to wait for a permit or an earlier batch starts only if more than this time is left. A request's
+/// timer may fire 2 ms early, so with less time the request could time out before any answer.
 pub(super) const MIN_REMAINING_TIME: Duration = Duration::from_millis(5);
 
 impl Outgoing {
@@ -144,7 +144,8 @@ pub(super) struct SendAttempts {
     maybe_stored_in: Option<MessageQueue>,
     /// Whether all further attempts go to `maybe_stored_in`, whose broker can recognise the duplicate.
     pinned_to_queue: bool,
-    /// Whether an attempt has timed out. Later attempts do not fail over early, since all brokers may just be slow.
+    /// Whether an attempt has timed out. Later attempts are then not cut short to try another broker, since all brokers
+    /// may just be slow.
     has_timed_out: bool,
     backoff: Duration,
 }
@@ -240,8 +241,8 @@ impl ProducerState {
                 .await;
             let may_retry = self.may_retry(&error, &target, &attempts);
             let backoff = match error {
-                // Skip the backoff if all attempts but one have counted towards the retry limit. Typically the first
-                // attempt could not connect, and another broker can be tried at once.
+                // Use no backoff after a transport error if exactly one attempt so far has not counted towards the
+                // retry limit. Typically the first attempt could not connect, and another broker can be tried at once.
                 Error::Call(_) if attempts.counted_attempts + 1 == attempts.total_attempts => {
                     Duration::ZERO
                 }
@@ -312,16 +313,16 @@ impl ProducerState {
         // another broker set, which could not recognise the duplicate. Skip the lookup if neither applies.
         if may_pin && (matches!(target, SendTarget::Queue(_)) || self.may_reach_several_sets(topic))
         {
-            // If it cannot be found out whether the topic deduplicates, pin only after a timeout: failing over from a
-            // broker that is only slow would risk a duplicate and gain little.
+            // If no broker says whether the topic deduplicates, pin only after a timeout. The broker may then just be
+            // slow, so trying another would risk a duplicate and gain little.
             let pin_if_unknown = attempts.has_timed_out && matches!(target, SendTarget::Any);
             let has_window = self.has_dedup_window(topic, attempts.deadline).await;
             attempts.pinned_to_queue = has_window.ok().flatten().unwrap_or(pin_if_unknown);
         }
     }
 
-    /// Refusals during a master change, and retryable errors before the request was sent, are retried until the
-    /// deadline. Other errors are retried only up to the retry limit.
+    /// Two kinds of error are retried until the deadline: a refusal during a change of master, and a retryable error
+    /// that came before the request was sent. Other errors are retried only up to the retry limit.
     fn may_retry(&self, error: &Error, target: &SendTarget<'_>, attempts: &SendAttempts) -> bool {
         if Instant::now() >= attempts.deadline {
             return false;
@@ -431,8 +432,8 @@ impl ProducerState {
         self.evaluate_attempt(&addr, result, attempts, may_resend_unconfirmed)
     }
 
-    /// The queue that deduplication demands, if any: the queue of an earlier attempt, or a queue at the home set of the
-    /// deduplication id.
+    /// The queue that deduplication demands, if any. A pinned send keeps its queue. A message with a `DEDUP_ID` goes to
+    /// the broker set that is responsible for that id (see `dedup`).
     async fn required_queue(
         &self,
         route: &Route,
@@ -472,8 +473,9 @@ impl ProducerState {
         }
     }
 
-    /// Counts an attempt towards the retry limit. With `retry_if_unconfirmed`, turns an unconfirmed receipt into a
-    /// retryable error.
+    /// Counts a failed attempt towards the retry limit if it may have reached a broker, unless the master was changing.
+    /// With the setting `retry_if_unconfirmed` and the argument `may_resend_unconfirmed`, turns an unconfirmed receipt
+    /// into a retryable error.
     pub(super) fn evaluate_attempt(
         &self,
         addr: &str,
@@ -546,7 +548,7 @@ impl ProducerState {
         }
     }
 
-    /// Also adds the topic to those whose routes are refreshed regularly.
+    /// Returns the topic's route, and adds the topic to those whose routes are refreshed regularly.
     pub(super) async fn route(&self, topic: &str) -> Result<Arc<Route>> {
         if !self.topics.contains_key(topic) {
             self.topics.insert(topic.to_owned(), ());
@@ -628,7 +630,7 @@ impl ProducerState {
     }
 }
 
-/// `what` is the text of the error if there is no permit in time.
+/// Waits up to `timeout` for `permit`. `what` gives the text of the timeout error.
 pub(super) async fn acquire_within<P>(
     permit: impl Future<Output = std::result::Result<P, AcquireError>>,
     timeout: Duration,
@@ -705,7 +707,7 @@ impl SendAttempts {
         }
     }
 
-    /// The error of a single attempt stays unwrapped, unless it is a transport error.
+    /// Wraps the last error in `Error::SendFailed`. After a single attempt, only a transport error is wrapped.
     fn into_error(self, topic: &str, error: Error) -> Error {
         if self.total_attempts <= 1 && !matches!(error, Error::Call(_)) {
             return error;

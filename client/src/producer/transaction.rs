@@ -108,7 +108,7 @@ impl std::fmt::Debug for Transaction {
     }
 }
 
-/// Any delay level is dropped.
+/// Sends the half message. Its delay level, if it has one, is ignored.
 pub(super) async fn begin(shared: &Arc<ProducerState>, message: Message) -> Result<Transaction> {
     if shared.transaction_checker.is_none() {
         return Err(Error::invalid(
