@@ -68,7 +68,8 @@ impl BackgroundRuntime {
         })
     }
 
-    /// Waits on a channel, because `block_on` would panic in an asynchronous task.
+    /// Runs `work` on the background thread, and blocks until it ends. It waits on a channel, because `block_on` would
+    /// panic if the caller is an asynchronous task.
     fn run<T: Send + 'static>(
         &self,
         work: impl Future<Output = Result<T>> + Send + 'static,
@@ -86,8 +87,8 @@ impl BackgroundRuntime {
         result.unwrap_or_else(|panic| resume_unwind(panic))
     }
 
-    /// On the background thread, which must not block, this only drops `shutdown` without running it. The asynchronous
-    /// client, producer or consumer then shuts down once its handles are dropped.
+    /// Runs `shutdown` and waits for it. If called on the background thread, which must not block, it drops `shutdown`
+    /// without running it. The asynchronous client, producer or consumer then shuts down once its handles are dropped.
     fn run_shutdown(&self, shutdown: impl Future<Output = ()> + Send + 'static) {
         let _ = self.run(shutdown.map(Ok));
     }

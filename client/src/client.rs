@@ -171,9 +171,9 @@ impl ClientBuilder {
         self
     }
 
-    /// If a request has timed out and nothing was received for this long, the connection is replaced: 25 s by default.
-    /// Choose a time longer than the longest pause of a broker. A request that times out earlier fails without
-    /// affecting the connection. At most 18 hours.
+    /// How long a connection may receive nothing: 25 s by default. If a request times out after such a silence, the
+    /// connection is replaced. After a shorter silence, only the request fails. Choose a time longer than the longest
+    /// pause of a broker. At most 18 hours.
     pub fn max_silence(mut self, time: Duration) -> Self {
         self.max_silence = time;
         self

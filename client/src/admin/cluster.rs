@@ -38,8 +38,8 @@ impl Admin {
     pub async fn cluster_info_at(&self, name_server: &str) -> Result<ClusterInfo> {
         let request = with_lookup_fields(Command::request(request::GET_BROKER_CLUSTER_INFO));
         let answer = self.call(name_server, request).await?;
-        // The answer also says whether there is a gateway, and has the brokers' fingerprints. Remember both only if the
-        // answer comes from one of the client's configured name servers.
+        // The answer also says whether it came through a gateway, and lists the brokers' fingerprints. Remember both
+        // only if the answer comes from one of the client's configured name servers.
         if self.core.name_servers.list().contains(&name_server.into()) {
             self.core.name_servers.record_answer(&answer);
         }
@@ -75,8 +75,8 @@ impl Admin {
         self.fetch(addr, request, HaRuntimeInfo::from_json).await
     }
 
-    /// The address of the leader among the name servers that elect masters, or `None` if they have no leader (1005). A
-    /// name server does not support the request if it takes no part in elections, or is RocketMQ 4.x.
+    /// The address of the leader among the name servers that elect masters, or `None` if they have no leader (1005).
+    /// RocketMQ 4.x does not support the request, nor does a name server that takes no part in elections.
     pub async fn leading_name_server(&self, name_server: &str) -> Result<Option<String>> {
         let request = Command::request(request::CONTROLLER_GET_METADATA_INFO);
         let answer = self.call(name_server, request).await?;

@@ -18,8 +18,8 @@ use super::Admin;
 use crate::error::Result;
 
 impl Admin {
-    /// Members of a consumer group and their subscriptions (203). Asks `addr`, or a broker that has the group's retry
-    /// topic.
+    /// Members of a consumer group and their subscriptions (203). Asks `addr` if it is given, and otherwise a broker
+    /// that has the group's retry topic.
     pub async fn consumer_connections(
         &self,
         group: &str,

@@ -22,8 +22,8 @@ use super::{Admin, Expression, PullRequest};
 use crate::Delivery;
 use crate::error::{Error, Result};
 
-/// The result of looking up the broker set that stores a message. A failure is passed on too, because some
-/// `TrackState`s can be determined without the set.
+/// The result of looking up the broker set that stores a message. A failed lookup does not end the tracking at once,
+/// because some `TrackState`s can be determined without the set.
 pub(super) type BrokerSetLookup = Result<Option<BrokerData>>;
 
 /// Whether a group has consumed a message.
@@ -93,7 +93,7 @@ impl Admin {
         Ok(all)
     }
 
-    /// Progress of all groups of a broker (317).
+    /// Progress of all groups of a broker (317). With `ordered`, only in topics whose `order` flag is set.
     pub async fn broker_consume_stats(
         &self,
         addr: &str,
@@ -195,8 +195,8 @@ impl Admin {
         }
     }
 
-    /// Tries the broker name of the message's queue first. Failing that, takes the only set if there is just one, and
-    /// otherwise matches the broker address encoded in the message's offset id.
+    /// Finds the set that stores the message, first by the broker name of the message's queue. Failing that, takes the
+    /// only set if there is just one, and otherwise matches the broker address encoded in the message's offset id.
     async fn broker_set_of(&self, message: &Delivery) -> BrokerSetLookup {
         let mut sets = self.cluster_info().await?.broker_addr_table;
         if let Some(named) = sets.remove(&message.queue().broker_name) {
@@ -260,7 +260,8 @@ impl Admin {
                 record.queue_offset(),
             ),
         };
-        // The first message of the range is known to be unacknowledged. A later one may or may not be.
+        // The first message of the range is known to be unacknowledged. For a later one, the offsets do not show
+        // whether it was acknowledged.
         if in_flight_range.contains(&message_offset) && in_flight_range.start < message_offset {
             let why = "the group receives single messages, and has not acknowledged an earlier one";
             return Ok((TrackState::Unknown, Some(why.to_owned())));

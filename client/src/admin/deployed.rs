@@ -150,7 +150,7 @@ pub(super) fn attachment_request(group: &str, topic: &str) -> Command {
         .with_ext("topic", topic)
 }
 
-/// Repeats a call while the broker answers that its filter servers are compiling the module.
+/// Repeats a call, for up to ten minutes, while the broker answers that its filter servers are compiling the module.
 pub async fn retry_while_compiling<F: Future<Output = Result<Command>>>(
     call: impl Fn() -> F,
 ) -> Result<Command> {
@@ -275,8 +275,8 @@ impl Admin {
     }
 
     /// Attaches a filter, so that the group gets only those messages of the topic that the filter keeps. Replaces an
-    /// earlier attachment, including its parameters and its error policy. If a broker lacks the version, this call
-    /// copies it from another broker.
+    /// earlier attachment, including its parameters and its error policy. If a broker lacks the filter's version, this
+    /// call copies it from another broker.
     pub async fn attach_filter(&self, attachment: &FilterAttachment) -> Result<FilterChange> {
         if attachment.expression().is_some() {
             return self.attach_expression(attachment).await;
@@ -350,7 +350,8 @@ impl Admin {
         Ok(change)
     }
 
-    /// Deletes a version, or for 0 all versions. Deletes nothing if one of them is attached at any broker.
+    /// Deletes one version of a filter, or all its versions if `version` is 0. Deletes nothing if a version to be
+    /// deleted is attached at any broker.
     pub async fn delete_filter(&self, name: &str, version: i32) -> Result<FilterChange> {
         let cluster_filters = self.list_filters_checking_access(name, version).await?;
         // Fail if the filter does not exist.

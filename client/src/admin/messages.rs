@@ -209,8 +209,8 @@ impl Admin {
         Ok(all)
     }
 
-    /// Skips unreadable records, but fails if this build lacks the Cargo feature for a body's compression. `queue` and
-    /// its offset range are known only for a pull.
+    /// Skips unreadable records. Fails only if a body is compressed in a format whose Cargo feature this build lacks.
+    /// `queue`, `min_offset` and `max_offset` are known only for a pull.
     fn decode_deliveries(
         &self,
         answer: Command,
@@ -355,8 +355,8 @@ impl Admin {
             .await
     }
 
-    /// Delivers a message to a group once more (36), for example one of its dead letters. If the group fails again,
-    /// the message becomes a dead letter again.
+    /// Delivers a message to a group once more (36), for example one of its dead letters. If the group fails to consume
+    /// it, the message becomes a dead letter again.
     pub async fn deliver_again(&self, group: &str, message: &Delivery) -> Result<()> {
         let addr = self.broker_of_id(message.record().message_id()).await;
         let id = message.id();
@@ -397,8 +397,8 @@ impl Admin {
             .await
     }
 
-    /// Resumes the checks of a half message (323). The broker had given up, after asking the producer too often. `id`
-    /// identifies the message's copy in `TRANS_CHECK_MAX_TIME_TOPIC`.
+    /// Makes the broker ask the producer about a half message again (323). The broker had given up after too many
+    /// checks. `id` identifies the message's copy in `TRANS_CHECK_MAX_TIME_TOPIC`.
     pub async fn resume_half_check(&self, id: &str) -> Result<()> {
         let message = self.message(name::TRANS_CHECK_MAX_TIME_TOPIC, id).await?;
         let addr = self.broker_of_id(message.record().message_id()).await;

@@ -74,9 +74,9 @@ use crate::time_limits::FOREVER;
 /// | store a WebAssembly filter | [`deploy_filter`](Self::deploy_filter) |
 /// | filter a group's messages | [`attach_filter`](Self::attach_filter) |
 ///
-/// A parameter `cluster` is `DefaultCluster`, unless the brokers have another `brokerClusterName`. The methods outside
-/// this table serve tools such as `mqadmin`. Most of them send one request to the server at `addr`, and name its code
-/// in parentheses.
+/// Where a method takes a `cluster`, pass `DefaultCluster`, unless the brokers have another `brokerClusterName`. The
+/// methods outside this table serve tools such as `mqadmin`. Most of them send one request to the server at `addr`, and
+/// name its code in parentheses.
 ///
 /// Cheap to clone. Clones of a [dry run](Self::dry_run) share the recorded requests.
 #[derive(Clone)]
@@ -137,7 +137,8 @@ impl Admin {
         Ok(self.core.remoting.call(addr, request, self.timeout).await?)
     }
 
-    /// Fails unless the answer is a success. A dry run only records mutating requests.
+    /// Fails unless the answer is a success. In a dry run, a request that would change something is recorded instead of
+    /// sent.
     async fn call(&self, addr: &str, request: Command) -> Result<Command> {
         if let Some(answer) = self.record_if_dry_run(addr, &request) {
             return Ok(answer);

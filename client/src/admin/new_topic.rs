@@ -28,8 +28,9 @@ impl Admin {
         let (info, clusters_with_catalog) = self.cluster_info_with_catalogs().await?;
         let sets = sets_of_only_cluster(&info)?;
         let masters = masters(info.broker_addr_table.values());
-        // Fail if a set has no master. Nobody can tell whether that set already has the topic, and the set would never
-        // get a new one. With a catalog, however, another master can make the change for all sets.
+        // Fail if a set has no master. Nobody can tell whether that set already has the topic, and if the topic were
+        // created now, that set would never get it. With a catalog, however, another master can make the change for all
+        // sets.
         if let Some(unavailable) = sets
             .iter()
             .find(|set| masters.iter().all(|(name, _)| name != *set))
@@ -67,8 +68,8 @@ impl Admin {
         for (_, addr) in masters {
             match self.call(addr, request.clone()).await {
                 Ok(_) => return Ok(true),
-                // A refusal without a specific kind counts as "not found". That also covers RocketMQ 4, which lacks
-                // this request, and an account that may create topics but not read them.
+                // A refusal that carries no `RefusalKind` counts as "not found". Such a refusal also comes from
+                // RocketMQ 4, which lacks this request, or for an account that may create topics but not read them.
                 Err(error @ Error::Refused { .. }) if error.refusal_kind().is_none() => {}
                 Err(error) => return Err(error),
             }

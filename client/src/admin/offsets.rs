@@ -50,7 +50,7 @@ impl Admin {
             .await
     }
 
-    /// Offset of the first message of a queue stored at or after a time, ms (29).
+    /// Offset of the first message of a queue that was stored at or after `timestamp`, in ms since 1970 (29).
     pub async fn search_offset(&self, queue: &MessageQueue, timestamp: i64) -> Result<i64> {
         self.core
             .offset_at(
@@ -63,7 +63,7 @@ impl Admin {
             .await
     }
 
-    /// Store time of the first message of a queue, ms (32).
+    /// When the first message of a queue was stored, in ms since 1970 (32).
     pub async fn earliest_store_time(&self, queue: &MessageQueue) -> Result<i64> {
         let addr = self.core.master_or_slave(queue).await?;
         let request_header = GetEarliestMsgStoretimeRequest {
@@ -203,8 +203,8 @@ impl Admin {
 
     async fn seek(&self, group: &str, reset: &QueueReset) -> Result<()> {
         let addr = self.core.master_or_slave(&reset.queue).await?;
-        // Mark the commit as a seek (a deliberate move), because the broker may not list every running consumer yet,
-        // for example after its restart.
+        // Mark the commit as a seek, which makes the group's consumers continue from this offset. Some may be running
+        // although the broker does not list them yet, for example after its restart.
         let request = commit_offset_request(group, &reset.queue, reset.new_offset);
         let request = request.with_ext(SEEK_FIELD, "true");
         self.call(&addr, request).await.map(drop)

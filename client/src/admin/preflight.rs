@@ -16,8 +16,9 @@ use crate::error::{Error, Result};
 const PROBE_TOPIC: &str = "(access-check)";
 
 impl Admin {
-    /// Fails if a name server refuses changes by this account. Brokers and name servers have separate accounts, so
-    /// without this check a change could succeed at the brokers and then fail at the name servers.
+    /// Fails if a name server does not allow the client's account to make changes. Brokers and name servers have
+    /// separate accounts, so without this check a change could succeed at the brokers and then fail at the name
+    /// servers.
     #[doc(hidden)]
     pub async fn check_name_server_access(&self) -> Result<()> {
         if self.dry_run_log.is_some() {

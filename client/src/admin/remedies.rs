@@ -63,8 +63,8 @@ impl Admin {
         Ok(header_of::<HandleDeadLettersResponse>(addr, &answer)?.count)
     }
 
-    /// Moves a group's offset in one queue, whether or not its consumers are running (31007). Refused if the broker
-    /// knows that the current offset is not `from`.
+    /// Moves a group's offset in one queue to `to`, whether or not its consumers are running (31007). Refused if the
+    /// broker knows that the current offset is not `from`.
     pub async fn move_queue_offset(
         &self,
         group: &str,

@@ -78,8 +78,8 @@ impl Admin {
         }
     }
 
-    /// As [`create_topic`](Self::create_topic), and adds the topic's attributes. Fails if there are any and the broker
-    /// does not support attributes.
+    /// As [`create_topic`](Self::create_topic), and adds the topic's attributes. Fails if the topic has attributes and
+    /// the broker does not support them.
     #[doc(hidden)]
     pub async fn create_full_topic(&self, addr: &str, topic: &FullTopic) -> Result<()> {
         let attributes = topic.extras.attributes.iter().flatten();
@@ -95,7 +95,8 @@ impl Admin {
             Some(&*changes).filter(|changes| !changes.is_empty()),
         )
         .await?;
-        // There is nothing to verify without attributes, or in a dry run. An error will name the first key.
+        // There is nothing to verify without attributes, or in a dry run. If the broker does not support attributes,
+        // the error below names the first key.
         let Some((key, _)) = attributes
             .clone()
             .next()
@@ -332,7 +333,8 @@ impl Admin {
         masters_in(&self.cluster_info().await?, cluster)
     }
 
-    /// Fails if the cluster has no master, because the caller's change would then have no effect.
+    /// The masters that a change must go to. Fails if the cluster has none, because the change would then have no
+    /// effect.
     pub(super) async fn masters_to_change(&self, cluster: &str) -> Result<Vec<(String, String)>> {
         let info = self.cluster_info().await?;
         if info.cluster_addr_table.is_empty() {

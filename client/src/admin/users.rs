@@ -87,8 +87,8 @@ impl Admin {
             .unwrap_or_default())
     }
 
-    /// Adds entries to a user's policies (3007). A new entry replaces the one that its policy has for the same
-    /// resource.
+    /// Adds entries to a user's policies (3007). If a policy already has an entry for the same resource, the new entry
+    /// replaces it.
     pub async fn update_acl(&self, addr: &str, acl: &AclInfo) -> Result<()> {
         let request =
             Command::request_with(request::AUTH_UPDATE_ACL, &subject_header(&acl.subject));

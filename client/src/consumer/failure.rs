@@ -8,13 +8,13 @@ use std::sync::Arc;
 use super::outcome::{CONVERTED, OrderedOutcome, Outcome, Outcomes};
 use crate::Delivery;
 
-/// Converts `output`, and attaches the text of a returned error to each message. Also returns the indexes of the
-/// messages whose decode error made the handler fail.
+/// Converts the handler's `output`, and attaches the text of a returned error to each message. Also returns the indexes
+/// of the messages whose decode error made the handler fail.
 fn convert_and_record_error<O>(messages: &[Delivery], output: impl Into<O>) -> (O, Vec<usize>) {
     // Find out whether the handler has returned a decode error. Downcasting cannot tell, because the handler may have
     // wrapped the error in any other type. Instead, the message and the error share one `Arc` that holds the reason. If
-    // a second reference to it still exists, the error is alive, and is assumed to be inside `output`. This must be
-    // checked before `output.into()` drops the error.
+    // that `Arc` still has two references, the error has not been dropped, and is assumed to be inside `output`. This
+    // must be checked before `output.into()` drops the error.
     let decode_error_of = |(index, message): (usize, &Delivery)| {
         let reason = message.failure().take_decode_error()?;
         Some((index, Arc::strong_count(&reason) > 1, reason))

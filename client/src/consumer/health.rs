@@ -78,8 +78,8 @@ impl HealthState {
         match self.state {
             Stopping | Stopped => self.state,
             Starting if !self.untried.is_empty() => Starting,
-            // An untried part is no evidence of recovery, so stay `Failing` until all parts are tried, or one of them
-            // delivers messages.
+            // A new, untried part may have replaced a failing one. That is no recovery yet, so stay `Failing` until all
+            // parts are tried, or one of them delivers messages.
             Failing if !self.untried.is_empty() && self.delivering.is_empty() => Failing,
             _ if self.failing.is_empty() => Ready,
             _ if self.delivering.is_empty() && self.has_member_problem() => Failing,
@@ -170,7 +170,8 @@ impl Health {
         indicator
     }
 
-    /// Call this once the initial indicators are registered. A consumer without any indicator becomes ready here.
+    /// Call this once the initial indicators are registered. It derives the state again, so that a consumer without any
+    /// indicator becomes ready.
     pub(super) fn mark_started(&self) {
         self.change(|_| ());
     }

@@ -6,8 +6,8 @@
 //!
 //! * Each server has one *probe task* (`keep_probing`), which publishes whether the server is unresponsive.
 //! * Each waiting long poll has a *watcher* (`watch`), which follows those results. If the server is unresponsive, the
-//!   watcher abandons the poll in favour of another server. If there is none, it reports the error to the poll's
-//!   indicator.
+//!   watcher abandons the poll in favour of another server. If no other server can take over, it reports the error to
+//!   the poll's indicator.
 //!
 //! The watcher also reports good health. On an idle topic, the server answers a poll only when its hold time is over,
 //! and until then the indicator would keep showing an old problem. So the watcher sends a probe of its own. If the
@@ -52,7 +52,8 @@ pub(super) struct LongPoll<'a> {
 pub(super) struct LivenessMonitor {
     core: Arc<Core>,
     stopped: CancellationToken,
-    /// By address: the probe error while the server is unresponsive, otherwise `None`.
+    /// For each server's address, a channel that holds the probe's error while the server is unresponsive, and
+    /// otherwise `None`.
     servers: Mutex<HashMap<String, watch::Sender<Option<Error>>>>,
 }
 
@@ -145,8 +146,8 @@ impl LivenessMonitor {
         probe_error.subscribe()
     }
 
-    /// Ends when no long poll waits at `addr`. If the server is unresponsive and still in the route, probing goes on
-    /// even then.
+    /// Probes the server at `addr` as long as a long poll waits there, or the server is unresponsive and still in the
+    /// route.
     async fn keep_probing(self: Arc<Self>, addr: String, topic: String) {
         let received_bytes = || {
             self.core

@@ -39,7 +39,7 @@ pub(super) struct Membership {
     pub(super) health: Arc<Health>,
     pub(super) liveness: Arc<LivenessMonitor>,
     pub(super) stats: Stats,
-    /// Cancelled when the consumer begins to stop. `stopped` follows when the stop is complete.
+    /// Cancelled when the consumer begins to stop. `stopped` is cancelled when the stop is complete.
     pub(super) stopping: CancellationToken,
     pub(super) stopped: CancellationToken,
 }
@@ -62,7 +62,7 @@ impl SubscribedTopic {
     }
 
     /// Notes which broker sets are in the route, and reports those that have left it. Skips the retry topic: every
-    /// broker that knows the group has that topic, even without messages.
+    /// broker that knows the group has that topic, even if it holds no messages for the group.
     pub(super) fn record_route(&self, route: &Route, health: &Arc<Health>) {
         if !self.is_retry_topic() {
             self.broker_sets.record_route(self.name(), route, health);
@@ -72,7 +72,7 @@ impl SubscribedTopic {
     pub(super) fn report_health(&self, result: &Result<()>) {
         match result {
             Ok(()) => self.indicator.report_healthy(),
-            // Brokers create the retry topic on demand.
+            // Brokers create the retry topic on demand, so its absence is no problem.
             Err(Error::TopicNotFound { .. }) if self.is_retry_topic() => {
                 self.indicator.report_healthy()
             }

@@ -27,7 +27,8 @@ pub enum Outcome {
     Done,
     /// Deliver it again. The delay grows each time.
     Retry,
-    /// Deliver it again after the delay of this level. For any other delay, see [`Outcome::retry_after`].
+    /// Deliver it again after the broker's delay for this delay level. For any other delay, see
+    /// [`Outcome::retry_after`].
     RetryAtLevel(i32),
     /// Put it into the dead-letter topic at once.
     Reject,
@@ -56,7 +57,7 @@ impl Outcome {
         let Self::RetryAtLevel(level) = self else {
             return None;
         };
-        // Codes beyond both ranges are ordinary delay levels.
+        // A code of `2 * SECONDS_CODE_BASE` or more is no custom delay: `level` is then an ordinary delay level.
         match u128::from(level.abs_diff(i32::MIN)) {
             ms if ms < SECONDS_CODE_BASE => Some(Duration::from_millis(ms as u64)),
             code if code < 2 * SECONDS_CODE_BASE => {

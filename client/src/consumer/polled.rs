@@ -93,7 +93,7 @@ impl std::fmt::Debug for PullConsumerBuilder {
 /// [`stop`](Self::stop).
 ///
 /// Give each worker a clone, and let it keep that clone. A clone that polls marks only its own messages as consumed. If
-/// it is dropped before it has marked them, the other clones get those messages.
+/// a clone is dropped before it has marked its messages, the other clones get those messages.
 #[derive(Clone)]
 #[must_use = "the consumer stops when its last clone is dropped"]
 pub struct PullConsumer {
@@ -293,7 +293,7 @@ impl PullConsumer {
         self.handle.positions()
     }
 
-    /// The stored offset of a queue.
+    /// The group's committed offset in a queue, or `None` if it has none.
     pub async fn committed(&self, queue: &MessageQueue) -> Result<Option<i64>> {
         self.queue_assignment()
             .committed(&with_namespace(self.core(), queue))

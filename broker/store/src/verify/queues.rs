@@ -25,9 +25,9 @@ const EXT_UNIT_HEADER_LEN: usize = 18;
 #[derive(Debug)]
 pub(super) struct QueueCheck {
     queues: BTreeMap<String, BTreeMap<i32, Queue>>,
-    /// Number of messages in the log for queues without files.
+    /// For each queue that has no files, the number of its messages in the log.
     without_files: HashMap<(String, i32), u64>,
-    /// Number of entries for messages of deleted topics.
+    /// For each queue, the number of its entries that refer to messages of a deleted topic.
     deleted_entries: BTreeMap<(String, i32), u64>,
     log_min: i64,
     counts: QueueCounts,
@@ -47,8 +47,9 @@ struct Queue {
     /// The entries that were read last, with the queue offset of the first.
     cached_block: (i64, Vec<QueueEntry>),
     /// An entry is *suspect* if the scan has found a record with its queue offset, but the entry points further into
-    /// the log. Each is listed as (queue offset, actual entry, expected entry). They are correct if the log later shows
-    /// that the topic was recreated, and wrong otherwise. Only the first ones are kept, but all are counted.
+    /// the log. Each is listed as (queue offset, actual entry, expected entry). If the log later shows that the topic
+    /// was recreated, these entries belong to the new topic. Otherwise they are wrong. At most `MAX_SUSPECT_ENTRIES`
+    /// are listed, and `suspect_count` counts all.
     suspect_entries: Vec<(i64, QueueEntry, QueueEntry)>,
     suspect_count: u64,
 }
@@ -104,10 +105,12 @@ impl QueueCheck {
         self.queues.values().flat_map(BTreeMap::values)
     }
 
+    /// The log offset after the newest record that any queue refers to.
     pub(super) fn largest_end(&self) -> i64 {
         self.all().filter_map(Queue::last_end).max().unwrap_or(0)
     }
 
+    /// Where records lie in `range` of the log, according to the queue entries.
     pub(super) fn record_starts(
         &self,
         range: &Range<PhysicalOffset>,
@@ -162,15 +165,16 @@ impl QueueCheck {
             self.counts.superseded += 1;
             return Ok(());
         }
-        // The queue offsets have gone back, so the topic was recreated. That explains the suspect entries.
+        // The queue offsets have gone back, so the topic was recreated. The suspect entries belong to the new topic,
+        // and the earlier records are superseded.
         if queue_offset < queue.next {
             self.counts.superseded += std::mem::take(&mut queue.suspect_count);
             queue.suspect_entries.clear();
         }
         for skipped in queue.next..queue_offset.min(queue.end) {
             let entry = queue.entry(skipped)?;
-            // The entry is dangling if it points into the part of the log already scanned. If it points further ahead,
-            // it may belong to a recreated topic.
+            // No record has matched this entry. It is dangling if it points into the part of the log already scanned.
+            // If it points further ahead, it may belong to a recreated topic.
             if let Some(entry) = entry.filter(is_message)
                 && (self.log_min..at).contains(&entry.physical_offset)
             {
@@ -239,7 +243,7 @@ impl QueueCheck {
         Ok(())
     }
 
-    /// Called after the last record. Reports remaining entries and missing queues.
+    /// Called after the last record. Reports missing files, and the entries that no record has matched.
     pub(super) fn finish(&mut self, findings: &mut Findings) -> Result<(), StoreError> {
         for (topic, queues) in &mut self.queues {
             for (queue_id, queue) in queues {
@@ -373,7 +377,7 @@ impl Queue {
         Ok(None)
     }
 
-    /// The first entry that can refer to a record at or after `physical`.
+    /// The queue offset of the first entry that can refer to a record at or after the log offset `physical`.
     fn first_at_or_after(&self, physical: i64) -> Result<i64, StoreError> {
         let (mut low, mut high) = (self.first, self.end);
         while low < high {

@@ -33,7 +33,8 @@ pub enum Finding {
         /// Queue offset of the next entry that exists.
         to: i64,
     },
-    /// The log has messages of a queue without files. Either its topic was deleted, or the files were lost.
+    /// A queue has no files, although the log has messages for it. Either its topic was deleted, or the files were
+    /// lost.
     NoQueue {
         queue: (String, i32),
         /// Number of messages.
@@ -76,7 +77,7 @@ pub enum Finding {
     KeyMissing {
         /// Offset of the record.
         at: PhysicalOffset,
-        /// Topic and key, as hashed.
+        /// The text that the index hashes: the topic and the key.
         key: String,
     },
     /// An index entry for a key that the log does not have.
@@ -248,7 +249,7 @@ impl Findings {
     }
 
     /// The findings that the next recovery does not fix. They indicate real damage, unlike the normal effects of a
-    /// crash or of copying a running store. Returns the first of them, and their total number.
+    /// crash or of copying a running store. Returns at most `max_listed` of them, and their total number.
     #[must_use]
     pub fn damage(&self) -> (&[Finding], u64) {
         (&self.unrecoverable, self.total - self.recoverable)
@@ -260,7 +261,7 @@ pub struct QueueCounts {
     pub queues: u64,
     /// Entries that point to the right message.
     pub matched: u64,
-    /// Messages after the end of their queue. The next start adds them.
+    /// Messages that are newer than their queue's last entry. The next start adds their entries.
     pub behind: u64,
     /// Messages that need no entry: their topic was deleted, or their queue offset was reassigned to a newer message.
     pub superseded: u64,
@@ -271,18 +272,20 @@ pub struct IndexCounts {
     pub files: u64,
     /// Entries for which the log has the key.
     pub matched: u64,
-    /// Keys of messages after the end of the index. They are added in the background after the next start.
+    /// Keys of messages that are newer than the last index entry. They are added in the background after the next
+    /// start.
     pub behind: u64,
 }
 
 #[derive(Clone, Debug)]
 pub struct VerifyReport {
     pub sizes: StoreSizes,
+    /// False if the broker had crashed.
     pub clean: bool,
     pub checkpoint: CheckpointContent,
     /// First byte of the log.
     pub log_min: PhysicalOffset,
-    /// The result for the log, as the next start would find it.
+    /// What the next start would find in the log.
     pub log: RecoveryReport,
     pub queues: QueueCounts,
     pub index: IndexCounts,

@@ -55,7 +55,8 @@ struct AssignmentTable {
     slots: BTreeMap<MessageQueue, Arc<QueueSlot>>,
     /// The topics for which `release_stale_locks` has run.
     stale_locks_released: BTreeSet<String>,
-    /// The cursor with which polls visit the queues round-robin.
+    /// The queue from which `take` last returned messages. The next call begins after it, so that the queues take
+    /// turns.
     last_polled: Option<Arc<MessageQueue>>,
 }
 
@@ -108,8 +109,8 @@ impl Assignment {
     }
 
     /// Call this only after a heartbeat has registered the group. Otherwise, once the first queue has an offset, the
-    /// broker would take the group for an existing reader, and the other queues for newly added ones. The group would
-    /// then read those queues from the beginning.
+    /// broker would conclude that the group has read the topic before, and that the other queues were added since. The
+    /// group would then read those queues from the beginning.
     pub(in crate::consumer) async fn commit_start_offsets(&self, topic: &str) {
         if !self.is_manual {
             self.runner.start_offsets.commit_end_offsets(topic).await;
@@ -130,6 +131,7 @@ impl Assignment {
         self.runner.started.cancel();
     }
 
+    /// Replaces the topic's assigned queues: revokes those missing from `queues`, and starts tasks for new ones.
     pub(super) fn set_topic(self: &Arc<Self>, topic: &str, queues: BTreeSet<MessageQueue>) {
         let mut table = self.table.lock();
         let before = table.assigned.remove(topic).unwrap_or_default();
@@ -190,8 +192,8 @@ impl Assignment {
     }
 
     fn add_slot(self: &Arc<Self>, table: &mut AssignmentTable, slot: Arc<QueueSlot>) {
-        // Stopping the consumer revokes all slots, and then waits for the tokens in `stages`. Take the tokens before
-        // checking for revocation, so that a concurrent stop either prevents this task or waits for it.
+        // Stopping the consumer revokes all slots, and then waits until all tokens of `stages` are dropped. Take the
+        // tokens before checking for revocation, so that a concurrent stop either prevents this task or waits for it.
         let stage_tokens = self.runner.stages.begin();
         if slot.revoked.is_cancelled() {
             return;
@@ -343,7 +345,8 @@ impl Assignment {
             .map(|queue| commit(&self.runner.store, queue, CommitKind::Confirmed));
         let mut results = join_all(commits).await;
         self.membership().health.check_commits()?;
-        // Commits that had nothing to send must not count as possible side effects.
+        // Leave out the commits that had nothing to send. Otherwise an error below would claim that a request may have
+        // reached a broker.
         results.retain(|result| !matches!(result, Ok(SideEffects::None)));
         let mut effects = SideEffects::from_results(&results);
         results

@@ -117,7 +117,8 @@ async fn member_ids(membership: &Membership, topic: &str, route: &Route) -> Resu
                 tokio::time::sleep(HEDGE_DELAY * position).await;
             }
             match member_ids_at(membership, addr).await {
-                // The broker does not know this client: it has restarted, or it refuses the heartbeats.
+                // The broker does not know this client: it has restarted, or it refuses the heartbeats. Send a
+                // heartbeat, and ask again.
                 Err(Error::Refused { .. }) => {
                     membership.core.start_heartbeat(addr).await?;
                     member_ids_at(membership, addr).await
@@ -136,8 +137,8 @@ async fn member_ids(membership: &Membership, topic: &str, route: &Route) -> Resu
     ids
 }
 
-/// If this client is missing from the broker's list, that counts as a refusal, unless the allocation is fixed and so
-/// ignores the list.
+/// Fails with a refusal if this client is missing from the broker's list. The exception is a fixed allocation, which
+/// does not use the list.
 async fn member_ids_at(membership: &Membership, addr: &str) -> Result<Vec<String>> {
     let Membership {
         core,
