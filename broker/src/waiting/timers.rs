@@ -23,7 +23,7 @@ const MIN_GAIN_DIVISOR: i64 = 8;
 
 pub(crate) const LATENESS_BUCKETS_MS: [i64; 8] = [2, 5, 10, 50, 250, 1_000, 10_000, 60_000];
 
-/// The state for timers that is only in memory.
+/// The part of the timers' state that is not in the journal, but only in memory.
 #[derive(Debug, Default)]
 pub(crate) struct Timers {
     /// The waiting timers by due time. Empty on a slave.
@@ -64,17 +64,18 @@ impl Waiting {
         let due = schedule.take_due(now_ms, MAX_BATCH_SIZE, &queue, finished)?;
         let delivered = self.copy_timers(&queue, &due, CopyTarget::Topic);
         if delivered.is_err() {
-            // Put the timers back for the next attempt, one by one since `add` takes timers of a single block.
+            // Put the timers back for the next attempt. They go back one by one, because a call of `add` takes only
+            // timers of the same block.
             due.chunks(1).for_each(|timer| schedule.add(timer));
         }
         // Next, move the timers that keep the oldest log file from being deleted. In a log that consists mostly of
-        // waiting timers (their size is `schedule.bytes()`), that would only copy them round and round. So there are
-        // two conditions:
+        // waiting timers (their size is `schedule.bytes()`), moving would only copy the same timers again and again. So
+        // they are moved only if both of these hold:
         //
         // 1. Timers make up less than 7/8 of the log. This is waived if the delivery has failed: the disk may be full,
         //    and then only deleting the oldest file helps.
-        // 2. This broker itself wants to delete the file. If only a slave does, the move frees nothing on this disk.
-        //    Timers must then make up at most half of the log, measured from the oldest timer on.
+        // 2. This broker itself wants to delete the file. If only a slave does, the move frees nothing on this disk. It
+        //    is then made only if timers fill at most half of the log from the oldest timer to the end.
         let log = self.store.log();
         let log_bytes = log.max_offset().get() - log.min_offset().get();
         if delivered.is_err() || schedule.bytes() < log_bytes - log_bytes / MIN_GAIN_DIVISOR {
@@ -121,7 +122,8 @@ impl Waiting {
             .sum()
     }
 
-    /// The oldest waiting timers, if their log file is to be deleted. Limited to that file and to one block.
+    /// Returns the oldest waiting timers, if their log file is to be deleted. The result has only timers of that file,
+    /// and of one block.
     fn oldest_timers(&self, queue: &WaitQueue<'_>) -> Result<Vec<Timer>, Refusal> {
         let Some(below) = self.moves_below() else {
             return Ok(Vec::new());

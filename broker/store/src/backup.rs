@@ -55,8 +55,9 @@ pub fn catalogue(store: &Store, first: i64) -> String {
 /// Filters the queue list `text` for a log that ends at `end`: drops the topic deletions after `end`, and keeps the
 /// queues' start offsets only if `with_queues` is set.
 ///
-/// A restore joins the queue lists of two backup runs. The run that holds the start of the restored log supplies the
-/// start offsets. The deletions come from both that run and the last run.
+/// A backup is made in several runs, each with its own queue list, and a restore joins two of these lists. The run that
+/// holds the start of the restored log supplies the start offsets. The deletions come from both that run and the last
+/// run.
 pub fn catalogue_until(text: &str, end: i64, with_queues: bool) -> String {
     let is_included = |line: &&str| match line.split_once("\tdeleted\t") {
         Some((_, below)) => below.parse().is_ok_and(|below: i64| below <= end),

@@ -84,8 +84,8 @@ impl CheckpointContent {
         }
     }
 
-    /// Called before queue entries are rewritten for records from `from` on. Lowers the dispatched offset, if the file
-    /// has one, so that these entries no longer count as on disk.
+    /// Called before the queue entries of the records at or after log offset `from` are rewritten. Lowers the
+    /// dispatched offset to `from`, if the file has one, so that these entries no longer count as on disk.
     pub(crate) fn lower_dispatched_offset(
         &self,
         disk: &dyn Disk,
@@ -168,7 +168,7 @@ impl CheckpointContent {
     }
 }
 
-/// An offset with a checksum of its own.
+/// Encodes an offset, followed by its own checksum.
 fn encode_offset(offset: i64) -> Vec<u8> {
     let word = offset.to_be_bytes();
     [&word[..], &crc32fast::hash(&word).to_be_bytes()].concat()

@@ -100,8 +100,8 @@ pub struct StoreConfig {
     pub max_transfer_bytes_on_message_in_disk: usize,
     /// `maxTransferCountOnMessageInDisk`: the message limit of one pull of old messages.
     pub max_transfer_count_on_message_in_disk: usize,
-    /// `accessMessageInMemoryMaxRatio`: messages within this distance from the log's end count as recent. In percent of
-    /// the machine's memory.
+    /// `accessMessageInMemoryMaxRatio`: a distance from the log's end, in percent of the machine's memory. Messages
+    /// within that distance count as recent.
     pub access_message_in_memory_max_ratio: u8,
     /// `messageIndexEnable`: whether to keep the index for queries by key.
     pub message_index_enable: bool,

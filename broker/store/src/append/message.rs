@@ -99,8 +99,8 @@ impl AppendMessage<'_> {
                 ..PreparedMessage::default()
             },
             Ok(len) => {
-                // The body CRC does not affect lengths, so pass 0 for it. The record must leave room for the file's end
-                // mark.
+                // The body CRC does not affect lengths, so 0 stands in for it. The seal must leave room for the file's
+                // end mark.
                 let checksum_len = message.fields(0).seal_len(limits.file_size - BLANK_LEN);
                 PreparedMessage {
                     len: len + checksum_len,

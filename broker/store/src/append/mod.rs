@@ -45,7 +45,7 @@ use crate::recent_records::RecentRecord;
 use crate::region::RegionWriter;
 
 const MAX_MESSAGES_PER_LOCK: usize = 64;
-/// One hold of the lock exceeds this only for a single unit that is longer.
+/// The most bytes that are appended in one hold of the lock. A longer unit is appended alone.
 const MAX_BYTES_PER_LOCK: usize = 256 * 1024;
 /// The lock's hold time is measured for one in this many acquisitions.
 const LOCK_TIMING_INTERVAL: u64 = 64;
@@ -80,7 +80,8 @@ pub enum Author<'a> {
     /// A record of the broker's journal. It is admitted by [`Gate::check_journal`], may be longer than
     /// `maxMessageSize`, and may use the space that is withheld from producers.
     Journal {
-        /// The topic that the record deletes. Its queue offsets start at 0 right after the record.
+        /// The topic whose deletion the record describes, if any. Right after the record, that topic's queue offsets
+        /// restart at 0.
         deletes: Option<&'a str>,
     },
 }
@@ -95,8 +96,8 @@ pub(crate) struct Appender {
     max_message_size: AtomicUsize,
     /// Bytes at the end of the last file that producers cannot use while there is no next file.
     journal_headroom: AtomicUsize,
-    /// Further bytes of the disk that are withheld from producers. They serve the journal, and the copies of waiting
-    /// messages without which the oldest file cannot be deleted.
+    /// Further bytes of the disk that are withheld from producers. They are kept for the journal, and for copying
+    /// waiting messages out of the oldest file so that it can be deleted.
     reserved_bytes: AtomicUsize,
     /// Whether appends of `Author::Timer` may currently use the reserved bytes.
     timer_may_use_reserve: AtomicBool,
@@ -559,7 +560,7 @@ impl Appender {
         self.preallocator.check_ready(end)
     }
 
-    /// Errors are those of `Appender::ensure_room`.
+    /// Ends the current file, and makes the spare the current one. Errors are those of `Appender::ensure_room`.
     fn roll(&self, state: &mut State) -> Result<(), Option<Arc<Refusal>>> {
         let base = match &mut state.current {
             Some(current) => {

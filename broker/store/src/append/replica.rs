@@ -137,7 +137,8 @@ impl<'a> FileChunk<'a> {
         Ok(Self { at, bytes, records })
     }
 
-    /// Returns the store time of the last record, or `last_timestamp` if there is none.
+    /// Advances each queue's next offset past the chunk's records. Returns the store time of the last record, or
+    /// `last_timestamp` if there is none.
     fn update_queue_offsets(&self, queues: &mut QueueOffsets, last_timestamp: i64) -> i64 {
         self.records
             .iter()
@@ -281,7 +282,8 @@ impl Appender {
         })
     }
 
-    /// Errors are those of `Appender::ensure_room`.
+    /// Starts the next file if the current one is full, and checks that the pages for `len` bytes are ready. Errors are
+    /// those of `Appender::ensure_room`.
     fn ensure_replica_room(
         &self,
         state: &mut State,

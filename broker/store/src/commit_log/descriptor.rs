@@ -25,7 +25,7 @@ pub(crate) struct Descriptor {
 
 impl Descriptor {
     pub(crate) fn new(file: Arc<dyn DiskFile>, cache: Arc<OpenFiles>, reopen: Reopen) -> Self {
-        // A fresh sequence id makes the cache key unique, so `start` does not matter.
+        // A new `sequence_id` alone makes the cache key unique, so `start` can be any value.
         let id = FileId {
             sequence_id: cache.new_sequence_id(),
             start: 0,

@@ -34,8 +34,8 @@ pub(crate) struct LogFile {
     pub(crate) size: i64,
     pub(crate) path: PathBuf,
     descriptor: Arc<Descriptor>,
-    /// The error of a failed `sync_range`, which every later call returns too. The kernel reports a failure to only one
-    /// caller, so the lock is held during the sync. A concurrent sync could otherwise appear to succeed.
+    /// The error of a failed `sync_range`, which every later call returns too. The lock is held during the sync,
+    /// because the kernel reports a failure to only one caller, and a concurrent sync would appear to succeed.
     sync_failure: Mutex<Option<String>>,
     region: RwLock<Option<Arc<Region>>>,
     zeroed_to: AtomicI64,
@@ -125,8 +125,9 @@ impl LogFile {
 
     /// Syncs at least the range `[from, to)` of log offsets. Everything before `from` must be synced already.
     ///
-    /// Syncing the whole file would also write the zeroed pages ahead of the log's end. The kernel write-protects the
-    /// pages that it has written, so later appends would cause page faults there.
+    /// Syncing the whole file would also write the zeroed pages ahead of the log's end. The kernel write-protects each
+    /// page that it has written to disk, so later appends would cause page faults there. That is why only a range is
+    /// synced.
     pub(crate) fn sync_range(&self, from: i64, to: i64) -> io::Result<()> {
         let mut failure = self.sync_failure.lock();
         if let Some(reason) = &*failure {
@@ -199,7 +200,7 @@ impl LogFile {
             buffer.get_mut(len..).unwrap_or_default().fill(0);
             return Ok((available, false));
         }
-        // Retry block by block, to save all but the bad blocks.
+        // Retry block by block, so that only the unreadable blocks are lost.
         let mut skipped_block = false;
         let to_block_boundary = SALVAGE_BLOCK - self.position_of(at) as usize % SALVAGE_BLOCK;
         let (first, rest) = buffer.split_at_mut(to_block_boundary.min(available));

@@ -37,8 +37,8 @@ impl LogFolders {
         &self.writable
     }
 
-    /// The folders take turns, by the file's number. Nearly full folders are left out, unless all are nearly full.
-    /// `None` if no folder is writable.
+    /// Chooses a folder for the new file: the writable folders take turns. Nearly full folders are left out, unless all
+    /// are nearly full. `None` if no folder is writable.
     pub(crate) fn path_for_new_file(
         &self,
         disk: &dyn Disk,

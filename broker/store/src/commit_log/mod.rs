@@ -33,7 +33,7 @@ use crate::region::PublishedBytes;
 use crate::signal::Signal;
 use crate::sync_monitor::SyncMonitor;
 
-/// The window of the moving average of flush sizes.
+/// `average_flush_bytes` is a moving average over about this many flushes.
 const AVERAGED_FLUSHES: i64 = 32;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -149,8 +149,8 @@ impl CommitLog {
         readable.min(PhysicalOffset(self.dispatch_cap.load(Ordering::Acquire)))
     }
 
-    /// The dispatch limit is the lower of two bounds: the readable end and the cap. Called after one of them has risen
-    /// from `old_bound`. Wakes the dispatcher if the limit has risen too.
+    /// Wakes the dispatcher if the dispatch limit has risen above `old_bound`. The limit is the lower of two bounds:
+    /// the readable end and the cap. The caller has just changed one of them from `old_bound`.
     fn notify_if_limit_passes(&self, old_bound: i64) {
         // If two threads raise the two bounds at once, this fence lets at least one of them see both changes.
         fence(Ordering::SeqCst);
@@ -163,8 +163,8 @@ impl CommitLog {
         self.sync_flush
     }
 
-    /// Does not dispatch messages beyond `cap`. With `SYNC_MASTER` this is the offset that an in-sync slave has
-    /// acknowledged. `None` removes the limit.
+    /// Keeps messages beyond `cap` from being dispatched. With `SYNC_MASTER`, `cap` is the offset that an in-sync slave
+    /// has acknowledged. `None` removes the limit.
     pub fn set_dispatch_cap(&self, cap: Option<PhysicalOffset>) {
         let cap = cap.map_or(i64::MAX, PhysicalOffset::get);
         self.notify_if_limit_passes(self.dispatch_cap.swap(cap, Ordering::AcqRel));
@@ -177,7 +177,7 @@ impl CommitLog {
     }
 
     /// Notified whenever [`CommitLog::max_offset`] has increased, for slaves that copy the log. [`CommitLog::grown`] is
-    /// not enough for them: that signal is left out when the appending thread dispatches its messages itself.
+    /// not enough for them: that signal is not notified when the appending thread dispatches its messages itself.
     #[must_use]
     pub fn extended(&self) -> &Signal {
         &self.extended
@@ -469,7 +469,7 @@ impl CommitLog {
             .load(Ordering::Acquire)
             .saturating_sub(self.hot_window)
             .max(old);
-        // A system call is not worth it for a small part of the window.
+        // Wait until the window has moved by 1/16 of its size or by a file. Less is not worth a system call.
         if new - old < (self.hot_window / 16).min(self.file_size) {
             return;
         }

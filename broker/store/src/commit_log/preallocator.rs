@@ -3,8 +3,8 @@
 //! a new file may take a second on a busy disk, and pages are needed meanwhile.
 //!
 //! An append may write up to the log offset `ready_until`. This offset can be in the spare, which is allocated, synced
-//! and mapped before the current file is full. The distance between the last append and `ready_until` depends on the
-//! load: it is short while few messages arrive, and doubles whenever appends cover it quickly.
+//! and mapped before the current file is full. How far `ready_until` lies ahead of the log's end depends on the load.
+//! The distance is short while few messages arrive, and doubles whenever appends use up the prepared pages quickly.
 //!
 //! An append first takes a `ticket`, and then calls `check_ready` for its pages, and `check_spare` and `take_spare` if
 //! it needs the next file. If they are not ready, its caller waits with the ticket (`wait`, or `changed_since` in async
@@ -14,11 +14,11 @@
 //!
 //! With `SYNC_FLUSH` the zeros are also synced. Overwriting blocks that are already on disk changes no file system
 //! metadata, so each later flush is a single write. To keep these syncs from delaying flushes of the current file, the
-//! spare is zeroed in advance, step by step as the current file fills. The current file needs such syncs only if it is
-//! the first file since startup, or if appends overtake the zeroing.
+//! spare is zeroed in advance, step by step as the current file fills. Zeros are synced in the current file only if it
+//! is the first file since startup, or if appends overtake the zeroing.
 //!
-//! Synced zeros make the disk write every byte twice, which pays off only for small flushes. So while flushes are
-//! large, the zeros are not synced, as with `ASYNC_FLUSH`.
+//! Synced zeros make the disk write every byte twice, which pays off only for small flushes. So the zeros are not
+//! synced while flushes are large. With `ASYNC_FLUSH` they are never synced.
 //!
 //! The thread for pages also evicts old ones, see `CommitLog::evict_old_pages`.
 
@@ -60,7 +60,8 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 const HIGH_LOAD_INTERVAL: Duration = Duration::from_millis(20);
 /// If no pages are needed for this time, there is no load.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
-/// Unsynced log files stay open. They may fill at most 1/n of the log's cache of open files.
+/// Unsynced log files stay open. Their number is limited to the capacity of the log's cache of open files, divided by
+/// this.
 const UNSYNCED_DIVISOR: usize = 8;
 
 enum SpareStep {
@@ -486,8 +487,8 @@ impl Preallocator {
     }
 
     /// Limits the number of open files. A file stays open until it is synced, and thousands of small files can fill up
-    /// between two flushes. So this syncs the file that lies `max_unsynced + 1` files before the new one, unless a
-    /// flush has done so.
+    /// between two flushes. So this syncs the file that lies `max_unsynced + 1` files before the new file at
+    /// `new_base`, unless a flush has synced it already.
     fn limit_unsynced_files(&self, new_base: i64) {
         let max_unsynced =
             (self.log.disk.file_caches().log.capacity() / UNSYNCED_DIVISOR).max(2) as i64;

@@ -115,8 +115,8 @@ impl RecordSearch {
         while let Some(first) = self.next_record(from..known_end.saturating_add(1), &accepts)? {
             let begins_file = self.files.iter().any(|file| file.base == first.start);
             let beyond_any_body = known_end.min(first.start + LONGEST_RECORD as i64);
-            // The `else` branch accepts the record: its chain is unbroken up to `beyond_any_body`, or it begins a file,
-            // and no body spans files.
+            // Accept the record (the `else` branch) in two cases: its chain is unbroken up to `beyond_any_body`, or it
+            // begins a file. An imitation cannot begin a file, because no body spans files.
             let Some(chain_end) = self
                 .find_chain_break(first.start..beyond_any_body)?
                 .filter(|_| !begins_file)

@@ -154,7 +154,8 @@ impl LogScanner {
         }
         let head = self.window.slice(self.at, limit);
         let left_in_file = self.window.file_end - self.at;
-        // A size that does not fit into the file is damaged, and is not loaded.
+        // Load the whole record. If its stated size does not fit into the file, the size is damaged, and nothing more
+        // is loaded.
         if let (Some(size), Some(magic)) = (read_i32(head, TOTAL_SIZE_AT), read_i32(head, MAGIC_AT))
             && magic != MAGIC_BLANK
             && let Ok(size) = usize::try_from(size)

@@ -3,8 +3,8 @@
 //! While the store runs, `read::rebuild` repairs wrong entries. It notes the queue's `generation`, computes the correct
 //! entries from the log, compares them with `stored_entries`, and writes them with `replace`.
 //!
-//! Lost entries are detected with the queue list. At each checkpoint, it records every queue's `extent`: the range of
-//! its entries on disk. At startup, recovery compares the queue's files with that extent:
+//! Lost entries are detected with the queue list. At each checkpoint, that list records every queue's `extent`: the
+//! range of its entries on disk. At startup, recovery compares the queue's files with that extent:
 //!
 //! 1. `confirm_end` and `has_lost_first_entries` detect entries that are missing at either end. Such a queue is rebuilt
 //!    from the log.
@@ -35,7 +35,7 @@ pub(super) struct DurableExtent {
 }
 
 impl ConsumeQueue {
-    /// One entry for each of these offsets, with zeros for those that are missing.
+    /// Returns one entry for each of these offsets. A missing entry is returned as zeros.
     pub(crate) fn stored_entries(
         &self,
         queue_offsets: Range<i64>,
@@ -58,8 +58,9 @@ impl ConsumeQueue {
 
     /// Whether retention has deleted the record of an entry.
     pub(crate) fn has_expired(&self, queue_offset: i64, entry: &QueueEntry, log_min: i64) -> bool {
-        // Retention raises the queue's minimum offset only some time after it has deleted a log file. Until then,
-        // expired entries are those that point between the previous log start and `log_min`.
+        // Retention raises the queue's minimum offset only some time after it has deleted a log file. Until then, an
+        // entry counts as expired if it points into the part that was just deleted: from `min_log_offset` up to
+        // `log_min`.
         let just_deleted = self.min_log_offset.load(Ordering::Acquire)..log_min;
         (entry.is_written() && just_deleted.contains(&entry.physical_offset))
             || queue_offset < self.stored_min()
@@ -82,7 +83,8 @@ impl ConsumeQueue {
         Ok(())
     }
 
-    /// Corrections that were computed under an older generation must not be written.
+    /// Read this before computing corrections, and pass it to `replace`, which discards them if it has changed
+    /// meanwhile.
     pub(crate) fn generation(&self) -> u64 {
         self.writer.lock().generation
     }
@@ -126,7 +128,7 @@ impl ConsumeQueue {
             return Ok(false);
         }
         let found = if self.max_offset() == recorded_end.next {
-            // Loading the queue has read this entry already.
+            // The recorded end is the queue's current end, so the last entry need not be read again.
             Some(self.physical_end()).filter(|end| *end > 0)
         } else {
             self.last_message(recorded_end.next)?
@@ -148,18 +150,18 @@ impl ConsumeQueue {
         log_min: i64,
     ) -> Result<bool, StoreError> {
         let first = self.stored_min();
-        // The missing messages precede the first remaining message in the log. If that message is at `log_min` or
-        // below, retention has deleted them, and nothing is lost. If the first entry is a filler, it has no log offset
-        // to compare, so the missing messages may still exist.
+        // The missing messages lie before the queue's first remaining message in the log. If that message is at
+        // `log_min` or below, retention has deleted the missing ones, and nothing is lost. If the first entry is a
+        // filler, it has no log offset to compare, so the missing messages may still exist.
         let may_follow_retained_message =
             |entry: QueueEntry| entry.is_filler() || entry.physical_offset > log_min;
         Ok(first > listed_first && self.entry(first)?.is_some_and(may_follow_retained_message))
     }
 
     /// Used at the end of recovery, if the queue's last messages may have been lost in a damaged range of the log. Adds
-    /// fillers, so that their offsets are not reused: consumers that are already past those offsets would skip the new
-    /// messages. The fillers reach the end that the queue's files had before the restart, or `listed_next` (the end in
-    /// the queue list) if that is higher.
+    /// fillers at the lost messages' offsets. If new messages got those offsets, consumers that are already past them
+    /// would skip the new messages. The fillers reach the end that the queue's files had before the restart, or
+    /// `listed_next` (the end in the queue list) if that is higher.
     pub(super) fn restore_end(&self, listed_next: i64) -> Result<(), StoreError> {
         let mut writer = self.writer.lock();
         let next = writer.next_before_restart.max(listed_next);

@@ -19,7 +19,7 @@ use crate::checkpoint::CheckpointContent;
 
 pub(crate) type QueueIdsByTopic = HashMap<Box<str>, HashSet<i32>>;
 
-/// The default ignores no record.
+/// What recovery knows about deleted topics. The default value has no deletions, so no record is skipped.
 #[derive(Debug, Default)]
 pub(crate) struct Deletions {
     deleted: DeletedTopics,
@@ -91,8 +91,8 @@ impl Deletions {
         on_disk: QueueIdsByTopic,
     ) -> Self {
         let mut queue_list = QueueList::new(Path::new(""));
-        // `from_queue_list` learns the listed queues only from `lost()`, which returns the queues without files. The
-        // closure answers "no files" for every queue, so that `lost()` returns them all.
+        // `from_queue_list` takes only the lost queues from the list, and expects the others in `on_disk`. The closure
+        // answers "no files" for every queue, so that all listed queues count as lost, and none as deleted.
         queue_list.load_text(text, |_, _| false);
         queue_list.complete_interrupted_deletions();
         Self::from_queue_list(checkpoint, &queue_list, on_disk)

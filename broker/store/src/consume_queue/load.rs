@@ -26,7 +26,7 @@ struct Scanned {
     first: Option<QueueEntry>,
     /// The run's last entries, encoded; at most [`TAIL_ENTRIES`].
     last_entries: Vec<u8>,
-    /// Also false if it is unknown what follows.
+    /// Whether only zeros follow the run in the files. False if that is unknown.
     is_followed_by_zeros: bool,
 }
 
@@ -58,7 +58,7 @@ impl ConsumeQueue {
     /// known to be on disk.
     ///
     /// If files are missing in the middle, discards all files so that the queue is rebuilt from the log, and returns
-    /// the queue offset of its next message.
+    /// the offset that the queue's next message would have had. Otherwise returns `None`.
     pub(super) fn recover(
         &self,
         was_clean_stop: bool,
@@ -106,9 +106,10 @@ impl ConsumeQueue {
         Ok(None)
     }
 
-    /// The start of the file in which the search for the end begins, normally the third from the end. But a power cut
-    /// may lose whole files of unsynced entries and keep later ones, and a search that began after such a hole would
-    /// miss it. So this goes back to a file whose first entry is known to be synced, or else to the first file.
+    /// Returns the start of the file in which the search for the queue's end begins. Normally that is the third file
+    /// from the last. But a power cut may lose whole files of unsynced entries and keep later ones, and a search that
+    /// began after such a hole would miss it. So this goes back to a file whose first entry is known to be synced, or
+    /// else to the first file.
     fn scan_start(&self, contiguous_starts: &[i64], flushed_below: i64) -> Result<i64, StoreError> {
         let mut index = contiguous_starts.len().saturating_sub(RECOVERED_FILES);
         while index > 0 {
@@ -131,9 +132,9 @@ impl ConsumeQueue {
         };
         loop {
             let address = scanned.end * ENTRY_BYTES;
-            // Reading a sparse file's hole fills the page cache with zeros, so stop at `data_end` unless the entries
-            // reach that far. If they do, one more entry may extend into the hole: a sparse copy of a file can turn an
-            // entry's last bytes, a tags code of 0, into a hole.
+            // Reading the hole of a sparse file fills the page cache with zeros, so stop at `data_end`. But if valid
+            // entries reach that far, read a little further. The next entry may extend into the hole, because a sparse
+            // copy of a file can turn an entry's last bytes (a tags code of 0) into a hole.
             let len = match data_end - address {
                 before_hole @ ENTRY_BYTES.. => before_hole.min(WALK_BATCH_ENTRIES * ENTRY_BYTES),
                 _ => SEARCH_BATCH_ENTRIES * ENTRY_BYTES,

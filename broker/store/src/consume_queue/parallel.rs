@@ -9,7 +9,8 @@ use crate::error::StoreError;
 use crate::io::Disk;
 
 const MAX_THREADS: usize = 8;
-/// Fewer items are not worth a thread. So a small store is recovered in order, on the caller's thread.
+/// A thread is worth starting only if it gets at least this many items. So a small store is recovered in order, on the
+/// caller's thread.
 const MIN_ITEMS_PER_THREAD: usize = 256;
 
 /// Calls `work` for each item. After an error, the remaining items may be left out.

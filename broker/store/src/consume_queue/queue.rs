@@ -34,10 +34,10 @@ pub(super) const TAIL_ENTRIES: usize = 64;
 /// When this many entries exist only in memory, the next entry causes a write.
 const WRITE_BATCH_ENTRIES: i64 = 64;
 
-/// The entries of one read, if all entries of a range are needed.
+/// How many entries are read at a time, if all entries of a range are needed.
 pub(super) const WALK_BATCH_ENTRIES: i64 = 3200;
 
-/// The entries of one read in a search, which usually ends at one of the first entries.
+/// How many entries a search reads at a time. A search usually ends at one of the first entries.
 pub(super) const SEARCH_BATCH_ENTRIES: i64 = 32;
 
 const FILLER_BATCH_ENTRIES: i64 = 4096;
@@ -122,7 +122,8 @@ pub(super) struct Writer {
     /// Whether an entry was added since the last call of `ConsumeQueue::release_idle_memory`.
     recently_used: bool,
     pub(super) deleted: bool,
-    /// Lets an operation that has released the lock, such as a flush, detect that its result is stale.
+    /// The queue's generation. An operation that releases the lock midway, such as a flush, compares it afterwards to
+    /// detect that its result is stale.
     pub(super) generation: u64,
 }
 
@@ -135,8 +136,8 @@ pub(super) struct OnDisk {
     pub(super) physical_end: i64,
     /// Whether bytes after the last entry must be erased.
     pub(super) dirty: bool,
-    /// After a crash, even zeros after the last entry need a sync: the crashed run may have erased entries there
-    /// without syncing.
+    /// Whether the last stop was a crash. Then even zeros after the last entry need a sync, because the crashed process
+    /// may have erased entries there without syncing.
     pub(super) follows_crash: bool,
 }
 
@@ -250,7 +251,8 @@ impl ConsumeQueue {
         if queue_offset == 0 && !writer.empty {
             self.reset(&mut writer)?;
         }
-        // Rewinding fails if a message already has this or a later offset.
+        // The record's queue offset is below the queue's end, so try to move the end back. That fails if a message
+        // already has this or a later offset.
         if queue_offset < writer.next && !self.try_rewind_to(&mut writer, queue_offset)? {
             return Ok(Pushed::NumberTaken);
         }
@@ -562,7 +564,8 @@ impl ConsumeQueue {
         out.truncate(*read.as_ref().unwrap_or(&0));
         read?;
         if !out.is_empty() {
-            // Add the entries that are in memory. If the oldest of them has been dropped meanwhile, none is added.
+            // Add the entries that are in memory. If the oldest of them has left memory meanwhile, none is added, and
+            // the caller just gets fewer entries.
             self.tail.lock().try_copy(in_memory_from, end, out);
         }
         Ok(())
@@ -626,7 +629,7 @@ impl ConsumeQueue {
     }
 
     /// Called in recovery, when the files are known to be synced. Marks the queue as flushed, so that the next flush
-    /// skips it, unless records were dispatched to it again.
+    /// skips it. Does nothing if recovery has added entries to the queue.
     pub(super) fn set_flushed_if_unchanged(&self) {
         let writer = self.writer.lock();
         if !writer.recently_used && writer.written == writer.next {

@@ -2,7 +2,7 @@
 //! recovery can detect missing ones. It also lists the deleted topics, so that recovery does not revive them from the
 //! commit log. RocketMQ ignores the file.
 //!
-//! A deletion that the journal records is undone if its record is truncated from the log.
+//! If a journal record has deleted a topic, and that record is later truncated from the log, the deletion is undone.
 //!
 //! The lines have tab-separated fields:
 //!
@@ -78,7 +78,7 @@ pub(super) struct QueueList {
     pub(super) listed: Vec<ListedQueue>,
     /// How many damaged queues recovery has found. A wrong checksum of this file counts as one.
     pub(super) damaged_count: u64,
-    /// Shared with the table, which reads it without waiting for a write of the file.
+    /// Shared with `ConsumeQueues`, which can thus read it while the list is locked for a write of the file.
     pub(super) deleted: Arc<RwLock<DeletedTopics>>,
     /// For each topic that a journal record deleted: the offset of the topic's previous deletion. That deletion applies
     /// again if the record is truncated.
@@ -366,8 +366,9 @@ impl QueueList {
                 end.next, end.physical
             ));
         }
-        // A deletion is listed only while the log starts before it, so no message of a recreated topic can have expired
-        // yet. An empty queue must therefore belong to the deleted topic, and is left out.
+        // A deletion stays listed only while the log starts before it. If it is still listed, no message of the
+        // recreated topic can have expired yet. So an empty queue of that name must belong to the deleted topic, and is
+        // left out.
         (!self.deleted.read().contains_key(topic))
             .then(|| format!("{topic}\t{id}\t{next_offset}\t{EMPTY}\n"))
     }

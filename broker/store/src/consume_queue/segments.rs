@@ -199,7 +199,8 @@ impl Segments {
         let mut opened = self.opened.lock();
         let disk = &self.shared.disk;
         let path = self.path(start);
-        // A file that the cache has merely closed needs no checks.
+        // A file that was opened before, and that only the cache has closed, is known to exist and to have its full
+        // length.
         if opened.contains(&start)
             && let Ok(file) = disk.open(&path)
         {
@@ -406,8 +407,8 @@ impl Segments {
     }
 }
 
-/// Whether the error means that data is lost. A file that cannot be opened may be intact: the process may lack
-/// descriptors or permissions.
+/// Whether the error means that data is lost. Only a failed read does. A file that cannot be opened may be intact: the
+/// process may lack descriptors or permissions.
 fn is_data_loss(error: &ReadError) -> bool {
     matches!(
         error,

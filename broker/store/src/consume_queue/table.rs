@@ -47,8 +47,9 @@ const MAX_INDIVIDUAL_SYNCS: usize = 16;
 /// sends.
 pub(super) const WRITEBACK_BATCH_QUEUES: usize = 128;
 
-/// The file system is synced after this many queues. That sync writes all their inodes at once, which also delays a
-/// sync of the commit log. A smaller batch would wait more often for other programs' dirty pages.
+/// A flush syncs the file system after each batch of this many queues. That sync writes all their inodes at once, so a
+/// larger batch would delay syncs of the commit log. A smaller batch would mean more syncs, and each also waits for
+/// other programs' dirty pages.
 pub(super) const SYNC_BATCH_QUEUES: usize = 32 * WRITEBACK_BATCH_QUEUES;
 
 type Queues = BTreeMap<i32, Arc<ConsumeQueue>>;
@@ -146,8 +147,8 @@ impl ConsumeQueues {
             .map_or(0, |low_watermark| *low_watermark)
     }
 
-    /// Hides a topic's messages below a log offset, until the store is closed. 0 forgets the low watermark of a deleted
-    /// topic.
+    /// Hides a topic's messages below a log offset, until the store is closed. A `low_watermark` of 0 removes the
+    /// topic's watermark, as is needed after the topic is deleted.
     pub(crate) fn set_low_watermark(
         &self,
         topic: &str,
@@ -227,8 +228,8 @@ impl ConsumeQueues {
         })?;
         let mut queue_list = self.queue_list.lock();
         // Recovery takes an entry as proof that the log once reached its record. So sync, to keep a power cut from
-        // bringing erased entries back. Also sync if the truncation was requested: an interrupted earlier attempt may
-        // have erased entries without a sync.
+        // bringing erased entries back. Also sync if the log is truncated on request (`set_truncation_offset`): an
+        // interrupted earlier attempt may have erased entries without a sync.
         if needs_sync.into_inner() || queue_list.is_truncating() {
             self.sync_file_system()?;
             self.all().iter().for_each(|q| q.set_flushed_if_unchanged());
@@ -246,8 +247,8 @@ impl ConsumeQueues {
         Ok(())
     }
 
-    /// Reads the queue list to find queues whose files are missing, and completes deletions that a stop (`clean` or
-    /// not) has interrupted. Returns whether the queue list exists.
+    /// Reads the queue list to find queues whose files are missing, and completes the deletions that the last stop has
+    /// interrupted. `clean` says whether that stop was clean. Returns whether the queue list exists.
     pub fn read_catalogue(&self, clean: bool) -> Result<bool, StoreError> {
         let mut queue_list = self.queue_list.lock();
         let has_entries = |topic: &str, id| self.get(topic, id).is_some_and(|q| q.max_offset() > 0);
@@ -300,8 +301,9 @@ impl ConsumeQueues {
         Ok(())
     }
 
-    /// The last step of recovery. The log's damaged ranges end at `holes_end`. A queue may have lost its last messages
-    /// in them, and is padded so that those offsets are not reused. Returns how many damaged queues recovery has found.
+    /// The last step of recovery. `holes_end` is the end of the log's last damaged range. A queue whose last record
+    /// lies before it may have lost later messages in such a range. It is padded with fillers, so that those offsets
+    /// are not reused. Returns how many damaged queues recovery has found.
     pub(crate) fn finish_recovery(&self, holes_end: i64, log_end: i64) -> Result<u64, StoreError> {
         let mut queue_list = self.queue_list.lock();
         let is_before_hole = |queue: &ConsumeQueue| queue.physical_end() < holes_end;
@@ -322,7 +324,7 @@ impl ConsumeQueues {
             is_outdated |= queue.max_offset() < end.next || queue.physical_end() < end.physical;
         }
         if is_outdated && queue_list.topics_to_rebuild().is_empty() {
-            // Rewrite the list, which promises more entries than the truncated queues have. A failure is harmless:
+            // The list still records more entries than the truncated queues have, so rewrite it. A failure is harmless:
             // after another crash these queues would only be rebuilt needlessly.
             let _ = queue_list.write(&*self.segment_io.disk, &self.all());
         }
