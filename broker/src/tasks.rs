@@ -24,7 +24,7 @@ const JOURNAL_TICK: Duration = Duration::from_millis(100);
 /// Interval of the periodic scans: for expired clients and filter servers, lost messages and consumer lag.
 const SCAN_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Boxed, so that the code of a task is compiled once for all of them.
+/// Boxed, so that the code that spawns a task is compiled only once.
 type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 impl Broker {
@@ -125,7 +125,7 @@ async fn maintain_journal(broker: Arc<Broker>) {
     }
 }
 
-/// Compares this broker's filter attachments with those of the other brokers, until none is missing.
+/// Keeps comparing this broker's filter attachments with those of the other brokers, to find any that are missing.
 async fn compare_attachments(broker: Arc<Broker>, check: AttachmentCheck) {
     broker
         .stopping
@@ -184,7 +184,7 @@ async fn expire_clients(broker: Arc<Broker>) {
         let now_ms = broker.clock.now_ms();
         broker.locking.free_expired_locks();
         broker.quotas.forget_removed();
-        // A former master has statistics of topics that the current master has deleted.
+        // A former master may still have statistics of topics that the current master has deleted, so remove them.
         if broker.config.get().broker.auto_delete_unused_stats {
             let exists = |topic: &str| {
                 broker.topics.contains(topic) || !broker.store.queues().of_topic(topic).is_empty()

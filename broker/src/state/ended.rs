@@ -26,8 +26,8 @@ impl EndedTransactions {
     }
 
     /// Limits the memory used for transactions below `min_offset`, whose first half messages have been deleted. A later
-    /// copy of such a message may still exist, and must not be committed again. So the newest `MAX_OLD_RANGES` of these
-    /// ranges are kept.
+    /// copy of such a message may still exist, and must not be committed again. So the newest `MAX_OLD_RANGES` ranges
+    /// below `min_offset` are kept, and only older ones are forgotten.
     pub(crate) fn forget_below(&self, min_offset: i64) {
         let all = &mut *self.0.lock();
         let mut old = all

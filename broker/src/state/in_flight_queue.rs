@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use minimq_journal::{PendingRun, Step};
 
-/// What a consumer's receipt handle refers to by now.
+/// The current status of the delivery that a consumer's receipt handle names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReceiptStatus {
     /// The handle belongs to the last delivery of a pending message.
@@ -113,7 +113,8 @@ impl InFlightQueue {
             Some(run) if run.delivered_ms == 0 => ReceiptStatus::Unknown,
             Some(run) if pop_ms < run.delivered_ms => ReceiptStatus::Stale,
             // The handle is newer than this message's last delivery. It may belong to another message that had this
-            // offset before a topic deletion or a failover, if the clock was ahead when that message was delivered.
+            // offset before a topic deletion or a failover. Such a handle looks newer if the clock was ahead when it
+            // was issued.
             Some(run) if pop_ms > run.delivered_ms => ReceiptStatus::Unknown,
             Some(run) => ReceiptStatus::Current(run),
             None if (0..self.cursor).contains(&offset) => ReceiptStatus::Ended,
@@ -248,7 +249,7 @@ impl InFlightQueue {
 pub(crate) struct Steps(pub(crate) Vec<(i32, Step)>);
 
 impl Steps {
-    /// Adds a step, merging it into the last step if they are adjacent.
+    /// Adds a step, or merges it into the last step if both do the same to adjacent offsets.
     pub(crate) fn push(&mut self, queue_id: i32, step: Step) {
         let last = self.0.last_mut().filter(|(id, _)| *id == queue_id);
         match (last.map(|(_, last)| last), &step) {

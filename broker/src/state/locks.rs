@@ -52,8 +52,8 @@ impl QueueLocks {
             .is_some_and(|locks| locks.contains_key(queue))
     }
 
-    /// Those of `queues` that the client could newly lock. Such a queue is unlocked, or it is locked by another client
-    /// whose lock has expired or for whom `has_left` returns true.
+    /// Those of `queues` that the client could newly lock. A queue qualifies if it is unlocked. It also qualifies if
+    /// another client holds the lock, but the lock has expired or that client has left.
     pub(crate) fn lockable_by(
         &self,
         group: &str,
@@ -97,7 +97,8 @@ impl QueueLocks {
         queues.into_iter().filter_map(&mut claim).collect()
     }
 
-    /// Counts every lock as renewed at this time. A new master needs this, because the journal has no renewals.
+    /// Counts every lock as renewed at `time_ms`. The journal has no renewals, so on a new master the locks that are in
+    /// use would otherwise seem expired.
     pub(crate) fn renew_all(&self, time_ms: i64) {
         let mut groups = self.groups.lock();
         groups

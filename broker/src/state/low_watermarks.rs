@@ -1,5 +1,5 @@
-//! The table of the topics' low watermarks. Each is a commit log offset (`below`) with the matching first offset of
-//! each queue.
+//! The table of the topics' low watermarks. Each holds a commit log offset (`below`), and for each queue the first
+//! queue offset that is not hidden.
 
 pub(crate) use minimq_archive::LowWatermark;
 

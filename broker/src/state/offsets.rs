@@ -28,7 +28,7 @@ pub struct OffsetTable {
 }
 
 /// Commits that a slave receives while its master is unreachable. They are kept apart from the table, which mirrors the
-/// master's table. Once the slave's commit log no longer ends at `log_end`, replication has resumed, and they are
+/// master's table. When the slave's commit log no longer ends at `log_end`, replication has resumed, so the commits are
 /// discarded.
 #[derive(Debug, Default)]
 struct SlaveCommits {
@@ -271,7 +271,7 @@ impl OffsetTable {
         work(&mut kept.offsets)
     }
 
-    /// Whether a refused offset should be logged now. If so, later ones are not logged for a while.
+    /// Whether to log now that a new offset has been refused. Returns true at most once in `REFUSAL_LOG_INTERVAL_MS`.
     pub(crate) fn should_log_refusal(&self, now_ms: i64) -> bool {
         let refusal_logged_ms = self.refusal_logged_ms.load(Ordering::Relaxed);
         let should_log = now_ms.abs_diff(refusal_logged_ms) >= REFUSAL_LOG_INTERVAL_MS;

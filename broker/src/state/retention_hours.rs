@@ -1,7 +1,7 @@
 //! Computes how many hours a topic's messages are kept.
 //!
-//! Settings can differ between replicas and between restarts, so they must not shorten the recorded retention. Only an
-//! admin request can do that.
+//! A broker's settings can differ between replicas and between restarts, so they must not shorten the recorded
+//! retention. Only an admin request can shorten it.
 
 use minimq_protocol::body::FullTopic;
 use minimq_protocol::internal::attributes::RESERVE_TIME;

@@ -1,4 +1,4 @@
-//! The table of *skips*: messages that a group's offset has jumped over. It keeps a search for messages from reporting
+//! The table of *skips*: messages that a group's offset has jumped over. Without it, a search for messages would report
 //! them as consumed.
 
 use std::collections::BTreeMap;

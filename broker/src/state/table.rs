@@ -10,7 +10,8 @@ use minimq_protocol::internal::attributes::AttributeError;
 
 use crate::base::{HashMap, RwLock};
 
-/// Number of changes whose names are remembered. A reader that is further behind has to read the whole table.
+/// The history remembers the names of the items in this many latest changes. A reader that is further behind has to
+/// read the whole table.
 const MAX_HISTORY: usize = 1024;
 
 /// An item of a table: a topic or a group.
@@ -171,7 +172,7 @@ impl<V: Item> Table<V> {
         matching.map(|(name, _)| name.clone()).collect()
     }
 
-    /// For a reader that caches something about the items: the names that it has to look up again. Advances `cursor`.
+    /// Returns the names that a reader with a cache of the items has to look up again, and advances `cursor`.
     ///
     /// These are the items that were set or removed since `cursor`. If the history does not reach back that far,
     /// returns all names in the table. It then adds the `cached` names, because their items may have been removed.

@@ -182,8 +182,8 @@ impl Tables {
     /// together. A change has at most `max_queues` offsets, or `max_part_len` bytes of a filter module.
     ///
     /// Other changes may be written to the journal between two items, and a stale item would undo them. So each item is
-    /// read from its table lazily. Only the SQL filters and `progress` are read up front, since their changes give the
-    /// same result in any order.
+    /// read from its table only when the iterator reaches it. Only the SQL filters and `progress` are read up front,
+    /// since their changes give the same result in any order.
     pub(crate) fn snapshot(
         &self,
         max_queues: usize,
@@ -332,9 +332,9 @@ impl Tables {
 
     /// Replaces the consumer offsets with those from a file, or from a master that keeps no journal.
     ///
-    /// Also clears `ended_transactions`. It lists queue offsets of half messages, and the broker that wrote `table` may
-    /// have reused these for other messages. Nothing is lost, because each ended transaction also has an op message in
-    /// the log.
+    /// Also clears `ended_transactions`, which identifies half messages by their queue offsets. On the broker that
+    /// wrote `table`, these offsets may belong to other messages. Nothing is lost, because each ended transaction also
+    /// has an op message in the log.
     pub(crate) fn replace_offsets(&self, table: ConsumerOffsetWrapper) {
         self.offsets.replace_with(&OffsetTable::from_wrapper(table));
         self.ended_transactions.swap(&EndedTransactions::default());

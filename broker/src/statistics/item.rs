@@ -11,11 +11,11 @@ use crate::base::Mutex;
 /// The period that statistics cover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Period {
-    /// Samples of 10 s.
+    /// The last minute, sampled every 10 s.
     Minute,
-    /// Samples of 10 min.
+    /// The last hour, sampled every 10 min.
     Hour,
-    /// Samples of 1 h.
+    /// The last day, sampled every hour.
     Day,
 }
 

@@ -36,7 +36,8 @@ pub use transactions::{Ending, FINISH_ENDS_S, Transactions};
 
 /// Group under which delayed messages are counted when they are delivered.
 const SCHEDULE_GROUP: &str = "SCHEDULE_CONSUMER";
-/// Maximum number of keys of one kind. All further keys share a counter that is not reported.
+/// Maximum number of keys, such as topic names, in one table of counters. All further keys share a counter that is not
+/// reported.
 const MAX_KEYS: usize = 500_000;
 
 macro_rules! kinds {

@@ -16,7 +16,7 @@ pub(crate) struct PullProgress {
     dropped: Mutex<DroppedRuns>,
 }
 
-/// The queue offsets of two runs of consecutive dropped messages. Other runs are forgotten.
+/// The queue offsets of at most two runs of consecutive dropped messages. Other runs are forgotten.
 ///
 /// For example, the group has committed offset 10, the filter drops 10..50, delivers 50, and drops 51..90. Until
 /// message 50 is committed, the lag must skip 10..50, and afterwards 51..90.
@@ -36,8 +36,8 @@ impl PullProgress {
         self.next.store(offset, Ordering::Relaxed);
     }
 
-    /// Records the offsets that a pull has read. A pull that starts before the previous one ended clears the dropped
-    /// runs, since the consumer may be reading them again with another filter.
+    /// Records the offsets that a pull has read. If they start below the end of the previous pull, the dropped runs are
+    /// forgotten, since the consumer may be reading them again with another filter.
     pub(crate) fn record_read(&self, offsets: Range<i64>) {
         if offsets.start < self.next() {
             *self.dropped.lock() = DroppedRuns::default();
@@ -45,7 +45,8 @@ impl PullProgress {
         self.set_next(offsets.end);
     }
 
-    /// `offsets` extends the latest run or starts a new one. `committed` is the group's committed offset.
+    /// Records that the filter has dropped `offsets`, which extend the latest run or start a new one. `committed` is
+    /// the group's committed offset.
     pub(crate) fn record_dropped(&self, offsets: Range<i64>, committed: i64) {
         let mut runs = self.dropped.lock();
         if offsets.start == runs.latest.end {

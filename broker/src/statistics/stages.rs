@@ -75,7 +75,7 @@ impl ReadTimer {
         }
     }
 
-    /// Discards the timing of this read, because its further work would distort the stage times.
+    /// Discards the timing of this read. Call it before other work that would distort the stage times.
     pub fn give_up(&mut self) {
         self.running = None;
     }

@@ -105,8 +105,8 @@ fn local_day(now_ms: i64) -> i64 {
     (now_ms / 1000 + i64::from(offset)).div_euclid(86_400)
 }
 
-/// The fine bucket of a latency. Values below `STEPS` have a bucket each. Above that, each power of two is split into
-/// `STEPS` equal buckets.
+/// The fine bucket of a latency. Values below `STEPS` have a bucket each. Above that, the range between two powers of
+/// two is split into `STEPS` equal buckets.
 fn fine_bucket(micros: u64) -> usize {
     if micros < STEPS {
         return micros as usize;
@@ -231,7 +231,7 @@ impl StoreFigures {
         windows.join(" ")
     }
 
-    /// The totals of stored messages at the last two midnights, with `now` as the current total.
+    /// The totals of stored messages at the last two midnights. The caller supplies the current total as `now`.
     pub fn put_totals(&self, now: u64) -> Totals {
         totals(self.history.lock().put_at_midnight, now)
     }

@@ -2,8 +2,8 @@
 //! an op message, and a commit also appends the real message.
 //!
 //! Only the first end of a transaction takes effect, and a later one is refused if it contradicts the first. The
-//! broker's tables record only that a transaction has ended, not how. So a rollback's op message gets a message key,
-//! and a repeated end looks for that key in the store's key index.
+//! broker's tables record only that a transaction has ended, not how. So a rollback's op message gets a message key.
+//! When a later request ends the same transaction, the broker looks for that key in the store's index.
 
 use std::time::Duration;
 
@@ -236,7 +236,8 @@ fn read_half_message(transactions: &Transactions, log_offset: i64) -> Result<Mes
 }
 
 impl EndPlan {
-    /// Chooses the topic and queue of the committed message. A delay level counts from the commit.
+    /// Chooses the topic and queue of the committed message. If it has a delay level, it goes to that level's queue, so
+    /// the delay starts at the commit.
     fn plan_commit(&mut self, transactions: &Transactions) -> Result<(), Refusal> {
         let properties = self.half.properties();
         let (topic, queue_id) = half::real_queue(properties).ok_or_else(|| {
@@ -348,8 +349,8 @@ impl EndPlan {
     }
 }
 
-/// Ends a transaction whose message a duplicate transaction has just committed. If left open, it could be committed
-/// after the deduplication window, and store the message twice.
+/// Ends the transaction of `duplicate`, because another transaction has just committed the same message. If it stayed
+/// open, it could be committed after the deduplication window, and store the message twice.
 fn end_duplicate(
     transactions: &Transactions,
     writer: &mut Writer<'_, StoreLog>,

@@ -39,8 +39,8 @@ pub(crate) fn real_queue<'m>(properties: Properties<'m>) -> Option<(&'m str, i32
     Some((topic, properties.get(property::REAL_QID)?.parse().ok()?))
 }
 
-/// Builds the op message that ends a transaction. `body` is the queue offset of the half message (original or copy) to
-/// mark as done, as text.
+/// Builds the op message that ends the transaction `original_offset`. `body` is a queue offset as text: that of the
+/// half message (original or copy) to mark as done.
 pub(super) fn op_message<'m>(
     transactions: &Transactions,
     original_offset: i64,
@@ -74,7 +74,8 @@ pub(super) fn half_offset_marked_by(op: &MessageView) -> Option<i64> {
     std::str::from_utf8(op.body()).ok()?.trim().parse().ok()
 }
 
-/// When a transaction started: the message's born time, or its first store time if the producer's clock is ahead.
+/// When a transaction started: the message's born time. If the producer's clock is ahead, the time at which the message
+/// was first stored is earlier, and counts instead.
 pub(super) fn started_ms(half: &MessageView) -> i64 {
     let is_copy = matches!(Origin::of(half), Some(Origin::ContinuesTransaction(_)));
     // Trust the property only on the broker's own copies, since a producer could have sent it too.

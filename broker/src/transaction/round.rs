@@ -51,11 +51,11 @@ const PAUSE_AFTER_MOVE: Duration = Duration::from_millis(100);
 struct Round {
     transactions: Arc<Transactions>,
     config: Arc<BrokerConfig>,
-    /// Set in a move-only round, which copies the half messages below this log offset.
+    /// Set in a move-only round: the half messages that lie below this log offset are copied to the end of the log.
     moves_below: Option<i64>,
     start_ms: i64,
     started: Instant,
-    /// The stored offsets in the half queue and the op queue when the round started.
+    /// The offsets of `CID_RMQ_SYS_TRANS` in the half queue and the op queue when the round started.
     initial_offsets: (i64, i64),
     /// The queue offsets of the half messages that have an op message.
     ended_half_offsets: HashSet<i64>,
@@ -327,9 +327,8 @@ impl Round {
                 return ScanControl::Continue;
             }
         }
-        // A failover may have lost the creation of the message's topic. The topic is recreated only for messages that
-        // the former master stored. So recreate it before the message is copied, since a copy counts as stored by this
-        // master.
+        // A failover may have lost the message's topic. Recreate the topic before the message is copied. Only a message
+        // that a former master stored can recreate its topic, and the copy counts as stored by this master.
         if let Some((topic, queue_id)) = half::real_queue(message.properties()) {
             self.transactions
                 .metadata
@@ -343,7 +342,8 @@ impl Round {
                 self.requeue_for_check(message, half.check_count + 1)
             }
             Decision::AskProducer => {
-                // No producer is reachable. This uses up a check only after `transactionWaitForProducerMillis`.
+                // No producer is reachable. The attempt counts as a check only if the transaction is older than
+                // `transactionWaitForProducerMillis`.
                 let is_overdue = trusted_ms.is_some()
                     && rules.now_ms - half.born_ms >= self.config.transaction_wait_ms;
                 self.requeue_without_producer(message, half.check_count + i64::from(is_overdue))
@@ -352,8 +352,7 @@ impl Round {
     }
 
     /// Whether the message's transaction has ended. The table `ended_transactions` lacks the transactions that ended
-    /// under RocketMQ or an earlier release. So this also looks for an op message, for this message or for its
-    /// original.
+    /// under RocketMQ or an earlier release. So it has also ended if an op message marks this message or its original.
     fn has_ended(&self, message: &MessageView) -> bool {
         let original =
             half::numeric_property(message.properties(), property::TRAN_PREPARED_QUEUE_OFFSET);
@@ -380,8 +379,9 @@ impl Round {
         let mut added = added.to_vec();
         let started_text = started_ms.to_string();
         // A transaction starts at the born time, or at the first store time if the producer's clock is ahead. The copy
-        // gets a new store time, so in that case record the start as a property. Overwrite an existing value too: a
-        // producer may have forwarded the property with a message that it had consumed.
+        // gets a new store time, so a start that differs from the born time is recorded in a property. If the message
+        // already has that property, overwrite it: a producer may have forwarded the property with a message that it
+        // had consumed.
         if started_ms != message.born_timestamp()
             || original.get(half::STARTED_MS_PROPERTY).is_some()
         {
@@ -400,8 +400,8 @@ impl Round {
             Some(_) => transactions
                 .waiting
                 .disk_allowance_for_copy(message.physical_offset()),
-            // A normal round fails here while the store refuses messages. The producer's commit would be refused too,
-            // so the check would be wasted.
+            // In a normal round, `writer_for_copies` fails while the store refuses messages, and so ends the round. The
+            // producer's commit would be refused too, so a check would be wasted.
             None => transactions
                 .log
                 .writer_for_copies()

@@ -26,8 +26,8 @@ impl UnreachableGroups {
 
     /// Replaces the counts with those of the latest round, which scanned the queue up to `scanned_to` (exclusive).
     ///
-    /// A round that stopped before a group's newest copy may have missed that group. In that case the group keeps its
-    /// old entry, unless the round has a new one.
+    /// A round that stopped before a group's newest copy may have missed that group. Such a group keeps its old count,
+    /// unless the round has counted it again.
     pub(super) fn update(&mut self, latest_round: Self, scanned_to: i64) {
         for (group, (count, copy_offset)) in std::mem::replace(self, latest_round).0 {
             if copy_offset >= scanned_to && self.0.len() < MAX_GROUPS {

@@ -17,8 +17,8 @@ use super::schedule::Timer;
 /// Limit on the record bytes read from one queue. A message's topic is only in its record, so messages beyond the limit
 /// are counted without a topic.
 ///
-/// The limit does not apply to half messages, because only the record shows whether the transaction is still open. The
-/// next transaction check reads them all anyway.
+/// The limit does not apply to half messages, because only the record shows whether the transaction is still open.
+/// Reading them all is affordable, since the next round of checks does so too.
 const MAX_READ_BYTES: i64 = 16 << 20;
 
 #[derive(Default)]
@@ -32,7 +32,8 @@ pub(crate) struct Census {
 }
 
 impl Census {
-    /// `ends_ms` is when the message stops waiting. An item keeps the latest such time.
+    /// Counts one message in the item for its kind and topic. `ends_ms` is when the message stops waiting, and the item
+    /// keeps the latest such time.
     fn add(&mut self, kind: RemainsKind, topic: Option<String>, ends_ms: Option<i64>) {
         let item = self
             .items

@@ -2,7 +2,7 @@
 //! be deleted. Each copy carries an `Origin`, the queue position of the original. So one append both stores the copy
 //! and marks the original as finished.
 //!
-//! `level` is a delayed message's delay level, and `None` for a timer.
+//! Throughout this file, the argument `level` is a delayed message's delay level, and `None` for a timer.
 
 use minimq_protocol::code::response;
 use minimq_protocol::message::{BLANK_LEN, MessageView};
@@ -24,8 +24,8 @@ use super::schedule::Timer;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CopyTarget {
     Topic,
-    /// The message keeps waiting, as a timed message. It cannot rejoin a delay level's queue, which is ordered by due
-    /// time.
+    /// The message is moved, and keeps waiting as a timer. At the end of a delay level's queue it would be out of
+    /// order, because that queue is ordered by due time.
     EndOfLog,
 }
 
@@ -73,8 +73,8 @@ impl Waiting {
         // Read the records before locking the journal.
         let (mut pending, mut dropped) = self.read_for_copying(queue, timers, level, target)?;
         let mut writer = self.log.journal.writer()?;
-        // Since the messages were read, they may have been recalled, lost their topic, or been delivered by another
-        // master.
+        // Since the messages were read, they may have been recalled or been delivered by another master, or their topic
+        // may have been deleted.
         pending.retain(|copy| !is_done(level, copy.timer, self.log.tables()));
         let is_deleted =
             |copy: &mut PendingCopy<'_>| is_target_topic_deleted(&copy.message.record, &self.store);

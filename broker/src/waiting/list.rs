@@ -28,7 +28,7 @@ impl Waiting {
         &self,
         header: &GetWaitingMessagesRequest<'_>,
     ) -> Result<WaitingMessageList, Refusal> {
-        // Only a master has the schedule, and only a master can lock the journal.
+        // Refuse the request on a slave, which has no in-memory schedule of timers. Only a master can lock the journal.
         drop(self.log.journal.writer()?);
         let max = usize::try_from(header.max_num)
             .unwrap_or(0)

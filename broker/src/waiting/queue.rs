@@ -121,8 +121,9 @@ impl<'s> WaitQueue<'s> {
         timers.iter().map(message).collect()
     }
 
-    /// Verifies the record that was read for `timer` against its queue entry. If the entry was damaged and gave `timer`
-    /// a wrong due time, repairs the entry and fails, so that the caller retries with the right time.
+    /// Verifies the record that was read for `timer` against its queue entry. A damaged entry may have given `timer` a
+    /// wrong due time. This then repairs the entry and returns an error, so that the caller retries with the right
+    /// time.
     fn checked_record(
         &self,
         timer: &Timer,

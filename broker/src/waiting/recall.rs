@@ -74,8 +74,8 @@ impl Waiting {
                 .collect()
         };
         let mut previous_states = finished_states(&self.find_copies(&handle)?);
-        // The recall must fail if any copy has been delivered. That search reads the disk, so it runs without the
-        // journal's lock (`writer`), and a delivery can race with it. Each pass therefore:
+        // The recall must fail if any copy has been delivered. The search for a delivery reads the disk, so it runs
+        // without the journal's lock (`writer`), and a copy can be delivered meanwhile. Each pass therefore:
         //
         // 1. searches the destination topic for a delivery;
         // 2. takes the lock;
@@ -200,8 +200,8 @@ impl Waiting {
                 )))
             };
         };
-        // Keep the records with the handle's due time, and retried sends: those have the same body and timer property,
-        // but a relative delay gives them a slightly different due time.
+        // Keep the records with the handle's due time, and those of retried sends. A retried send has the same body and
+        // timer property. If that property is a delay, its due time differs slightly.
         copies.retain(|record| {
             let is_retried_send = || {
                 due(record).is_some_and(|due| due.abs_diff(handle.due_ms) <= SEND_RETRY_WINDOW_MS)
@@ -244,7 +244,7 @@ impl Waiting {
                  and give messages ids of their own"
             )));
         }
-        // A record is in the index once for each time that it has the key.
+        // The index lists a record several times if the record has the same key more than once.
         offsets.dedup();
         Ok(offsets.into_iter().filter_map(move |at| {
             match reader.record(PhysicalOffset(at), Blocking::Allowed) {

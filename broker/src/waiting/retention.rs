@@ -19,8 +19,8 @@ use super::queue::{WaitKind, WaitQueue};
 /// The offset from which the log must be retained.
 ///
 /// The offset advances when waiting messages are delivered or moved. But a power cut or a failover could lose the new
-/// copies, and the originals would then be needed again. So a new value stays `pending` until the log is durable up to
-/// the end that it had when the value was computed.
+/// copies, and the originals would then be needed again. So the end of the log is noted with each new value, and the
+/// value stays `pending` until the log is durable up to that end.
 #[derive(Debug, Default)]
 pub(super) struct RetainedLog {
     from: i64,
@@ -137,8 +137,8 @@ impl Waiting {
     }
 
     /// Which disk space the copy of the waiting message at this log offset may use. Any copy may exceed the disk usage
-    /// limit. Only copies out of the oldest file may also use the reserve, because it is just large enough to free one
-    /// file.
+    /// limit. Only copies out of the oldest file may also use the reserve, because the reserve is just large enough to
+    /// free one file.
     pub(crate) fn disk_allowance_for_copy(&self, log_offset: i64) -> DiskAllowance {
         let log = self.store.log();
         if self.log.local_deletion_offset().is_some()

@@ -17,8 +17,9 @@ const MAX_SLEEP_MS: i64 = 1_000;
 /// How long a backlog of due timers has priority over the delay levels.
 ///
 /// The messages of one level should be delivered in order. When the level's oldest messages are moved out of an old log
-/// file, they become timers. So timers have to go first. The priority is limited because consumer retries use the
-/// levels, and a burst of timers must not hold them up. After this period both kinds alternate.
+/// file, they become timers. Timers therefore go first, or the level's newer messages would overtake these. The
+/// priority is limited because consumer retries use the levels, and a burst of timers must not hold them up. After this
+/// period timers and levels alternate.
 const TIMER_PRIORITY_PERIOD: Duration = Duration::from_secs(1);
 
 impl Waiting {

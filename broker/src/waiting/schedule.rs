@@ -1,6 +1,6 @@
-//! Orders timers by due time. They lie in their queue in arrival order. Memory holds only the earliest timer of each
-//! block. The block's other timers are read from the queue when that one is due. So ten million timers take a few
-//! megabytes, however their times are spread.
+//! Orders timers by due time. Their queue has them in arrival order. Of each block, memory holds only the *earliest*
+//! timer, which is due first. When it is due, the block's other timers are read from the queue. So ten million timers
+//! take a few megabytes, however their times are spread.
 //!
 //! Each round of delivery goes like this:
 //!
