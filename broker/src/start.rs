@@ -1,7 +1,5 @@
 //! Starts and stops a broker: opens the store, binds the sockets, and starts the background tasks. Stopping is the
 //! reverse.
-//!
-//! The *VIP socket* is RocketMQ's second client port.
 
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -29,9 +27,8 @@ use crate::{archiver, ha, metrics, start_check};
 
 /// How long in-flight requests may take when the broker stops.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long sends may still wait for a slave during the drain. After that, a producer gets 2 s to read its last
-/// answers. Both times together must stay below `DRAIN_TIMEOUT`, so that the connection closes normally before the
-/// drain ends.
+/// How long sends may still wait for a slave while the broker stops. A producer then gets 2 s more to read its last
+/// answers. The sum must stay below `DRAIN_TIMEOUT`, so that its connection is closed normally, not by force.
 const SLAVE_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a master waits for the catalog before it first registers its topics.
 const CATALOG_TIMEOUT: Duration = Duration::from_secs(2);
@@ -59,8 +56,8 @@ impl Drop for StopOnDrop {
 }
 
 impl Broker {
-    /// Opens the store, binds the sockets, registers and serves. `listenPort=0` takes a free port for the main
-    /// socket and none for the VIP socket.
+    /// Opens the store, binds the sockets, registers with the name servers and serves. With `listenPort=0`, the main
+    /// socket takes a free port, and RocketMQ's second client port (the VIP port) is not opened.
     pub async fn start(
         config: Config<BrokerConfig>,
         progress: impl FnMut(RecoveryProgress) + Send + 'static,
@@ -68,8 +65,8 @@ impl Broker {
         Self::start_at(config, 0, progress).await
     }
 
-    /// As [`start`](Self::start), but `listenPort=0` takes this port if it is free, so that a restarted broker keeps
-    /// its address.
+    /// As [`start`](Self::start), but with `listenPort=0` the broker takes `port` if it is free, so that a restarted
+    /// broker keeps its address.
     pub async fn start_at(
         config: Config<BrokerConfig>,
         port: u16,
@@ -78,7 +75,7 @@ impl Broker {
         Self::open_boxed(config, port, Environment::default(), Box::new(progress)).await
     }
 
-    /// As [`start`](Self::start), with this clock and disk and these timings.
+    /// As [`start`](Self::start), with the clock, disk and timings of `environment`.
     #[doc(hidden)]
     pub async fn start_in(
         config: Config<BrokerConfig>,
@@ -277,7 +274,8 @@ impl Running {
         self.monitoring.as_ref().map(Monitoring::address)
     }
 
-    /// Unregisters, stops accepting, finishes what is in flight, flushes and saves.
+    /// Unregisters from the name servers, stops accepting connections, finishes the requests in flight, flushes the
+    /// store and saves the tables.
     pub async fn stop(self) -> Result<(), StoreError> {
         let broker = self.broker;
         // Unless this is an internal restart, an elected master first hands its role to a slave, and keeps serving its

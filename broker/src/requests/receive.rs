@@ -1,5 +1,5 @@
-//! The handlers of receive mode. They validate requests to receive and settle messages, and submit them to the workers
-//! of `consume::receive`.
+//! The handlers of receive mode. They validate requests to receive messages and to *settle* them (acknowledge, delay,
+//! retry or reject), and submit those requests to the workers of `consume::receive`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -94,7 +94,7 @@ pub(crate) fn receive(cx: &mut RequestContext<'_, '_>, request: &Command) -> Res
         connection: cx.connection().clone(),
         rights: cx.rights.clone(),
         queue_id: (header.queue_id >= 0).then_some(header.queue_id),
-        // `BEGIN_ONLY` only stores where a new group starts, and delivers nothing.
+        // With `BEGIN_ONLY`, the broker only stores where a new group starts, and delivers nothing.
         count: if request.ext.contains(BEGIN_ONLY) {
             0
         } else {
@@ -346,8 +346,8 @@ pub(crate) fn acknowledge_batch(
         let batch = BatchAckRequest::from_json(&request.body)
             .map_err(|error| Refusal::error(error.to_string()))?;
         let mut by_worker = BTreeMap::<_, Vec<DeliveryHandle>>::new();
-        // Decode at most one handle more than allowed. If the budget reaches 0, the request has too many handles. If
-        // the budget stays untouched, the request has none.
+        // Decode at most one handle more than allowed. After the loop, a budget of 0 means that the request has too
+        // many handles, and a full budget that it has none.
         let mut handle_budget = MAX_ACKS_PER_REQUEST + 1;
         for item in &batch.acks {
             let group_and_topic = (&*item.group, &*item.topic);
@@ -375,8 +375,8 @@ pub(crate) fn acknowledge_batch(
                 "the request names no message",
             )),
             _ => {
-                // Count the decoded handles against the memory limit. The request's own size would be far too low,
-                // since it has one bit for each message.
+                // Count the decoded handles against the memory limit. The request's own size would understate their
+                // memory, since the request uses only one bit for each message.
                 let bytes = by_worker
                     .values()
                     .map(|handles| size_of_val(&**handles))

@@ -1,5 +1,5 @@
 //! Counts the messages that would be lost if this broker set, or some of its queues, were removed. These *remains* are
-//! unconsumed, in-flight, delayed, uncommitted and dead-lettered messages, and those that belong in the archive.
+//! unconsumed, in-flight, delayed, uncommitted and dead-lettered messages, and the messages of archived topics.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -19,7 +19,7 @@ use super::broadcasters::BroadcastOffsets;
 use super::context::{Handled, success};
 
 const DISPATCH_WAIT: Duration = Duration::from_secs(2);
-/// A stalled archive must not hold up other administrative requests for long.
+/// The wait for the archive is short, so that a stalled archive does not hold up other admin requests.
 const ARCHIVE_WAIT: Duration = Duration::from_secs(3);
 const HOUR_MS: i64 = 3_600_000;
 
@@ -52,9 +52,9 @@ pub(super) fn count(broker: &Arc<Broker>, request: &Command) -> Handled {
                 .map_or(is_whole_set, |first_queue_id| queue_id >= *first_queue_id)
         };
         // A message may move during the count: from a delay queue to its topic, back to a delay queue as a retry, and
-        // to the dead letters. Counting in that same order may see a message twice, but cannot miss it. That is why
-        // `extend_census` is called twice. The second call adds only the messages that have begun to wait since the
-        // first.
+        // to the dead letters. Counting these places in that order may see a message twice, but cannot miss it. So
+        // `extend_census`, which counts the waiting messages, runs both before and after the topics are counted. Its
+        // second call adds only the messages that have begun to wait since the first.
         let mut internal_counts = Census::default();
         wait_for_dispatch(broker)?;
         broker
@@ -72,7 +72,7 @@ pub(super) fn count(broker: &Arc<Broker>, request: &Command) -> Handled {
         }
         if is_whole_set {
             counter.report_wiped_store();
-            // Transactions that the broker has stopped checking are reported as dead letters, from queue 0 up.
+            // Transactions that the broker has stopped checking are reported as dead letters.
             counter.count_all(
                 RemainsKind::DeadLetters,
                 name::TRANS_CHECK_MAX_TIME_TOPIC,
@@ -97,7 +97,7 @@ fn wait_for_dispatch(broker: &Broker) -> Result<(), Refusal> {
     ))
 }
 
-/// Whether the topic's messages are to be kept in the archive, even if this broker has no archive.
+/// Whether the topic is archived, or would be if this broker had an archive.
 fn needs_archive(broker: &Broker, topic: &str) -> bool {
     broker.log.tables().recorded_retention_hours(topic) > 0
         || broker.catalog.lacks_archive_for(topic)
@@ -110,16 +110,16 @@ fn all_topics(broker: &Broker) -> FirstQueues {
         .1
         .into_iter()
         .map(|topic| topic.topic_name.clone());
-    // The name check fails for system topics.
+    // Leave out the system topics, whose names `check_name` refuses.
     names
         .filter(|topic| broker.metadata.check_name(topic).is_ok())
         .map(|topic| (topic, 0))
         .collect()
 }
 
-/// For each topic that is removed entirely: the retry and dead-letter topics of the groups that consume it by POP. Such
-/// a group fetches its retries and replayed dead letters only from sets that have the original topic, so those messages
-/// would be lost too.
+/// Finds the groups that consume by POP a topic whose queues are all removed, and returns their retry and dead-letter
+/// topics. Such a group fetches its retries and replayed dead letters only from sets that have the original topic, so
+/// those messages would be lost too.
 fn retry_and_dlq_topics_of_pop_groups(broker: &Broker, topics: &FirstQueues) -> FirstQueues {
     let mut found = FirstQueues::new();
     for (topic, _) in topics
@@ -189,7 +189,7 @@ impl RemainsCounter<'_> {
             let undispatched =
                 (end - self.broker.store.reader().max_offset(topic, queue.id).get()).max(0);
             let waiting = match positions.receive_stats(group, topic, queue.id) {
-                // These statistics lack the messages that are not dispatched yet.
+                // `pop_stats` lacks the messages that are not dispatched yet, so they are added below.
                 Some(pop_stats) => {
                     // When the last message in flight becomes visible again.
                     let due_ms =

@@ -53,8 +53,8 @@ pub(crate) async fn apply_handover_step(broker: &Arc<Broker>, command: &Command)
         log: header.ha_server_addr.to_owned(),
         clients: header.master_addr.to_owned(),
     };
-    // `header.elected` identifies the election: it is the epoch in the step `elected`, and otherwise the time of the
-    // promotion.
+    // `header.elected` identifies the election. In the step "elected" it is the new master's epoch. In the other steps
+    // it is the time of the promotion.
     let event = match header.step {
         "pause" => Event::Pause {
             time: HANDOVER_PAUSE,

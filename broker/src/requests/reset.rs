@@ -53,7 +53,7 @@ pub(super) fn check_versions(members: &[Member]) -> Result<(), Refusal> {
     }
 }
 
-/// Stores new offsets for a group that pulls, and makes its next pulls go there.
+/// Stores new offsets for a group in pull mode, and redirects its next pulls to those offsets.
 pub(super) fn seek(
     broker: &Broker,
     (group, topic): (&str, &str),
@@ -70,13 +70,13 @@ pub(super) fn seek(
     Ok(change)
 }
 
-/// Refuses a broadcasting group with members that only poll. Such members keep their own offsets, and RocketMQ's
-/// clients ignore the notice of a reset.
+/// Refuses to reset a broadcasting group whose members poll instead of being push consumers. Such members keep their
+/// own offsets, and ignore the notice of a reset if they use RocketMQ's client.
 fn check_broadcasters_follow(broker: &Broker, name: &str) -> Result<(), Refusal> {
     let group = broker.clients.group(name);
     let polling = group.filter(|group| group.consume_type == Some(ConsumeType::ConsumeActively));
     let mut members = polling.iter().flat_map(|group| &group.members);
-    // Only mini-MQ's own client names the version of its library, and it does follow the notice.
+    // Only mini-MQ's own client reports a `library_version`. It obeys the notice even when it polls.
     match members.find(|member| member.library_version.is_none()) {
         Some(member) => Err(Refusal::error(format!(
             "group {name} broadcasts, and its member {} polls with offsets of its own, which no broker can move: let \
@@ -233,8 +233,8 @@ pub(crate) fn reset(broker: &Arc<Broker>, command: &Command) -> Result<PendingRe
         check_broadcasters_follow(broker, group)?;
         PendingChange::NONE
     } else if members.is_empty() && only_queue.is_none() {
-        // When tools get this error, they store the offsets themselves. For a single queue, RocketMQ's tools would take
-        // it for a failure, so the broker seeks instead.
+        // A tool that gets this error stores the offsets itself. But RocketMQ's tools treat the error as a failure when
+        // they reset a single queue, so in that case the broker stores the offset, below.
         return Err(Refusal::new(
             response::CONSUMER_NOT_ONLINE,
             format!(

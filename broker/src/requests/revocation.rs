@@ -17,8 +17,8 @@ use crate::services::Broker;
 use super::clients::on_consumer_left;
 use super::context::{RequestContext, reserve_request_bytes, success};
 
-/// A request may be authorised just before the access rules change, but start its long poll only after all clients were
-/// checked. So that check is repeated after this time.
+/// After the access rules change, the broker checks all clients, and repeats that after this delay. The first check can
+/// miss a request that was authorised just before the change and had not yet begun its long poll.
 const RECHECK_DELAY: Duration = Duration::from_millis(500);
 const MAX_WATCH_MS: u64 = 600_000;
 
@@ -37,7 +37,7 @@ pub(crate) async fn enforce_revocations(broker: Arc<Broker>) {
     broker.stopping.run_until_cancelled(enforcing).await;
 }
 
-/// An evicted client's queue locks are left to expire, because the holder may still be working on messages.
+/// An evicted client's queue locks are left to expire, because it may still be working on messages.
 fn evict_unauthorized(broker: &Broker) {
     broker.pulls.refuse_unauthorized_polls();
     broker.receives.workers.check_rights();

@@ -77,8 +77,8 @@ fn describe(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, 
     };
     let backoffs;
     if let Some(group) = header.consumer_group {
-        // Without a catalog, an operator may have created the group only on other brokers. Prefer those settings to the
-        // defaults.
+        // Without a catalog, an operator may have created the group only on other brokers. Copy its settings from
+        // there, rather than create it with the defaults.
         if !broker.groups.contains(group)
             && !broker.catalog.is_enabled()
             && let Ok(caller) = request.header::<SdkCaller<'_>>()

@@ -17,7 +17,7 @@ pub(super) fn sdk_identity(request: &Command) -> Option<SdkIdentity<'_>> {
     Some((caller.access_key, id))
 }
 
-/// Counts a call of the client, because the broker renews a client's invisible times only while it is active.
+/// Records that the client is still active. The broker renews invisible times only for the messages of active clients.
 pub(super) fn record_client_activity(broker: &Broker, request: &Command) {
     if let Some(identity) = sdk_identity(request) {
         broker.receives.workers.sdk_clients.record_call(identity);

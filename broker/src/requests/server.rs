@@ -10,7 +10,8 @@
 //! 3. `sends`, which are appended to the log together.
 //! 4. `forwarded`: requests that a slave passes on to its master.
 //!
-//! Before such a postponed request is served, `answers_to` names its code for the latency metrics.
+//! Before the broker serves such a postponed request, it calls `answers_to`, so that the latency metrics attribute the
+//! answer to the right request code.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -148,8 +149,9 @@ impl Service for BrokerService {
         }
         let rights = match access::check(&self.broker, session.source(), &command) {
             Ok(rights) => rights,
-            // Admin tools send a change of users to each replica. The repeated request may still be signed with a
-            // password that the change has replaced. Let that request through; its handler checks the rights again.
+            // Admin tools send the same change of users to each replica. If an earlier copy of the request has changed
+            // the caller's own password, this copy is signed with the old one. Let it through; its handler checks the
+            // rights again.
             Err(_) if users::may_be_repeat(&self.broker, &command) => Rights::UNLIMITED,
             Err(refusal) => return answers.answer(command.id(), refusal.to_answer(command.id())),
         };
@@ -205,15 +207,15 @@ impl Service for BrokerService {
     }
 }
 
-/// The arms are grouped by feature.
+/// Calls the handler of the request's code. The arms are grouped by feature.
 fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<(), Refusal> {
     match command.code {
         request::SEND_MESSAGE | request::SEND_MESSAGE_V2 | request::SEND_BATCH_MESSAGE => {
             cx.session.sends.push(command);
             Ok(())
         }
-        // An `END_TRANSACTION` that neither commits nor rolls back gets no answer. Handle it locally, since forwarding
-        // would wait for one.
+        // An `END_TRANSACTION` that neither commits nor rolls back gets no answer. A slave must not forward it, or it
+        // would wait in vain for the master's answer.
         request::END_TRANSACTION if !transactions::is_commit_or_rollback(&command) => {
             transactions::end(cx, &command)
         }

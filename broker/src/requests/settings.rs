@@ -243,7 +243,7 @@ fn write_consume_mode(
 }
 
 fn check_account(broker: &Broker, account: &str, changes: &Attributes) -> Result<(), Refusal> {
-    // The request only removes quotas, which is allowed even for a deleted account.
+    // If the request only removes quotas, the account need not exist any more.
     if !changes.keys().any(|key| key.starts_with('+')) {
         return Ok(());
     }

@@ -70,8 +70,8 @@ pub(crate) fn delete(
         broker.metadata.check_name(topic)?;
         // The tools of RocketMQ 5.x send this to the master and every slave, in any order, and stop at the first error.
         // So a slave reports success if it can assume that the master gets the request too. The deletion then reaches
-        // the slave by replication. Only the code changes: the remark still explains the refusal to a client that has
-        // mistaken this slave for the master.
+        // the slave by replication. The answer keeps the refusal's remark, for a client that has mistaken this slave
+        // for the master.
         let mut answer = not_master.to_answer(request.id());
         if !at_all_sets && may_leave_to_master(broker) {
             answer.code = response::SUCCESS;

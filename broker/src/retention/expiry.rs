@@ -89,8 +89,8 @@ impl Retention {
         self.stopping.run_until_cancelled(work).await;
     }
 
-    /// A round runs once a minute, and sooner after a failure or a change of any topic. That holds for the archive's
-    /// tier too. Within a round, `expire` skips each topic whose longer period has not passed.
+    /// A round runs once a minute in both tiers, and sooner after a failure or a change of any topic. The archive is
+    /// still checked only hourly, because `expire` skips each topic until the tier's `period_ms` has passed.
     fn is_round_due(&self, tier: Tier) -> bool {
         let version = self.topics.version();
         let now_ms = self.clock.now_ms();
@@ -101,7 +101,8 @@ impl Retention {
         })
     }
 
-    /// The health problem, if expired messages are still being served.
+    /// Reports to the health check why expired messages may still be served: expiry is suspended, or its last round has
+    /// failed.
     pub(crate) fn problem(&self) -> Option<String> {
         let failure = || {
             self.rounds
@@ -225,7 +226,7 @@ impl Retention {
         self.rounds.lock().insert(tier, round);
     }
 
-    /// `Archive` if any queue's readable messages begin before its local ones.
+    /// `Archive` if any queue of the topic begins with messages that are only in the archive.
     fn tier_of(&self, topic: &str) -> Tier {
         let queues = self.store.queues().of_topic(topic);
         if queues

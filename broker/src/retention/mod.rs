@@ -55,12 +55,12 @@ impl Retention {
         }
         let (_, count) = self.remove(topic, before_ms, &Corrections::default())?;
         // The archive keeps the messages below the watermark recoverable for a grace period. A purge must be final, so
-        // `record_purge` ends that period. With `None` it does so for all these messages, and otherwise only for those
-        // before the given time.
+        // `record_purge` ends that period. If `purged_only_before_ms` is set, the period ends only for the messages
+        // before that time.
         //
-        // If this purge has raised the watermark, it covers all messages below the watermark. If it has removed
-        // nothing, expiry may already have raised the watermark past `before_ms`. The messages after that time have
-        // only expired, and must stay recoverable.
+        // If this purge has raised the watermark, all messages below the watermark count as purged. If it has removed
+        // nothing, expiry may already have raised the watermark past `before_ms`. The messages between that time and
+        // the watermark have merely expired, and must stay recoverable.
         let purged_only_before_ms = if count == 0 { before_ms } else { None };
         let change = self.log.record_purge(topic, purged_only_before_ms)?;
         tracing::info!(topic, before_ms, count, "topic purged");

@@ -44,12 +44,12 @@ impl Retention {
         {
             return Ok(LowWatermark::default());
         }
-        // `below` becomes the watermark's log offset. It starts at the dispatch position, which is read first so that
-        // the consume queues have every message below it.
+        // `below` becomes the watermark's log offset. It starts at the dispatch position. That position is read before
+        // the consume queues are searched, so they have every message below it.
         let dispatched = self.store.dispatcher().position();
         let mut below = dispatched.min(self.store.log().dispatch_limit()).get();
-        // A message with a store time in this range must be kept, even if expired messages follow it. Times in the
-        // future do not count.
+        // A message with a store time in this range must be kept, even if expired messages follow it. A store time in
+        // the future does not protect a message.
         let unexpired = time_ms..=self.clock.now_ms();
         let mut expired_ranges = Vec::new();
         // Phase 1: find each queue's expired prefix, and lower the log offset `below` to the earliest message that any
@@ -140,7 +140,7 @@ impl Retention {
     }
 
     /// Binary-searches for the offset after the last message for which `is_removed` holds. The last offset is probed
-    /// first, since the result is the range's end unless a clock was set back.
+    /// first, because `is_removed` normally holds for the whole range, unless a clock was set back.
     fn partition_point(
         &self,
         topic: &str,

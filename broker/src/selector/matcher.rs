@@ -17,7 +17,7 @@ use super::stored_bits::StoredBits;
 pub struct PullMatcher<'f> {
     filter: &'f PullFilter,
     bits: Option<StoredBits>,
-    /// If a retry topic is read: the registered filters, and the topic's group.
+    /// Set if the pull reads a retry topic: the registered filters, and the group that owns the retry topic.
     retry_filters: Option<(&'f RegisteredFilters, &'f str)>,
 }
 
@@ -41,7 +41,8 @@ impl<'f> PullMatcher<'f> {
         self
     }
 
-    /// For a retry topic: uses the filter that the group has registered for the original topic of a message.
+    /// If `topic` is a retry topic, each message is tested with the filter that the group has registered for that
+    /// message's original topic.
     #[must_use]
     pub fn with_retry(mut self, registered: &'f RegisteredFilters, topic: &'f str) -> Self {
         self.retry_filters = name::group_of_retry_topic(topic).map(|group| (registered, group));

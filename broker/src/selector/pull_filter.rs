@@ -11,7 +11,7 @@ use crate::base::Mutex;
 
 use super::sql::{Selector, SelectorError};
 
-/// The cache serves pulls that carry their expression in each request.
+/// Compiled selectors are cached because some pulls carry their expression in each request.
 const MAX_CACHED_SELECTORS: usize = 1000;
 const MAX_CACHE_BYTES: usize = 32 << 20;
 const MAX_TAG_LIST_BYTES: usize = 1 << 20;

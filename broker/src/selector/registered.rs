@@ -1,9 +1,9 @@
 //! The SQL filters that consumer groups register by heartbeat (`ConsumerFilterManager` of RocketMQ 4.9.8). They are
 //! saved in `consumerFilter.json`, and replicated through the journal.
 //!
-//! The positions of the stored bits depend only on group and topic, not on the expression. For a message that was
-//! dispatched before the filter was registered, the bits are unset or belong to the group's previous filter, and a pull
-//! could wrongly skip the message. So pulls ignore the bits of messages stored up to the filter's
+//! A filter's positions in the stored bits depend only on group and topic, not on the expression. For a message that
+//! was dispatched before the filter was registered, the bits are unset or belong to the group's previous filter, and a
+//! pull could wrongly skip the message. So pulls ignore the bits of messages stored up to the filter's
 //! `bits_valid_after_ms`.
 //!
 //! A filter that no consumer uses is *dead*. Its bits are still computed, so that a heartbeat can revive it. After a
@@ -66,7 +66,8 @@ pub struct RegisteredFilters {
     bytes: ByteCount,
     bloom: Option<BloomParameters>,
     file: SavedFile,
-    /// The store time of the newest message that has had its bits computed, or was stored before the broker started.
+    /// The store time of the newest message whose bits have been computed. At startup, that of the newest message in
+    /// the store.
     newest_ms: AtomicI64,
     next_generation: AtomicI64,
 }
@@ -195,8 +196,8 @@ impl RegisteredFilters {
         })
     }
 
-    /// The data for testing stored bits against `selector`, if that is the selector that the group has registered for
-    /// the topic.
+    /// What a pull needs to test stored bits. `None` unless `selector` is the one that the group has registered for the
+    /// topic.
     pub fn stored_bits(
         &self,
         topic: &str,
@@ -263,8 +264,9 @@ impl RegisteredFilters {
     pub(crate) fn register_from_journal(&self, group: &str, subscription: &SubscriptionData) {
         let mut topics = self.topics.write();
         if version_of(&topics, group, subscription) < Some(subscription.sub_version) {
-            // The filter's `born_time` is the store time of the newest message, since the bits computed so far do not
-            // include this filter. Use at least 1, because a `dead_time` of 0 means alive.
+            // Use the newest message's store time as the filter's `born_time`, since the bits computed so far do not
+            // include this filter. The same time becomes its `dead_time`, and must be at least 1, because 0 there means
+            // alive.
             let newest_ms = self.newest_ms.load(Ordering::SeqCst).max(1);
             self.register(&mut topics, group, subscription, newest_ms);
             if let Some(registered) = topics
@@ -342,8 +344,8 @@ impl RegisteredFilters {
         let groups = topics.entry(subscription.topic.clone()).or_default();
         let new_filter = || {
             self.compile(ConsumerFilterData {
-                // The bits count as valid after `born_time`. So that time must not be earlier than any dispatched
-                // message, even if the clock was set back.
+                // Pulls trust the bits of messages stored after `born_time`. So that time must not be earlier than the
+                // store time of any dispatched message, even if the clock was set back.
                 born_time: now_ms.max(self.newest_ms.load(Ordering::SeqCst)),
                 client_version: subscription.sub_version,
                 consumer_group: group.to_owned(),

@@ -4,8 +4,8 @@ use std::ops::Range;
 
 use minimq_journal::Corrections;
 
-/// Another broker's correction is ignored if its `latest_ms` lies more than this far in the future: that broker's clock
-/// then disagrees with the local one.
+/// Another broker's correction is ignored if its `latest_ms` (the latest time at which its messages can have been
+/// stored) lies more than this far in the future. That broker's clock then disagrees with the local one.
 const MAX_AHEAD_MS: i64 = 24 * 3_600_000;
 
 pub(crate) struct AgeCalculator {
@@ -14,8 +14,8 @@ pub(crate) struct AgeCalculator {
 }
 
 impl AgeCalculator {
-    /// Adds another broker's corrections. A clock jump that both brokers have seen is applied twice, but no timestamp
-    /// is moved beyond `latest_ms`.
+    /// Adds another broker's corrections. A clock jump that both brokers have seen is then corrected twice. The error
+    /// is limited, because a correction moves no timestamp beyond its `latest_ms`.
     pub(crate) fn add_corrections(&mut self, others: Corrections) {
         let limit_ms = self.now_ms.saturating_add(MAX_AHEAD_MS);
         let all = &mut self.corrections.0;

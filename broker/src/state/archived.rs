@@ -25,11 +25,11 @@ use super::low_watermarks::LowWatermark;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct ArchivedTopic {
     /// The topic's recorded retention; 0 if it is not archived. This value stays in effect if the topic attribute or
-    /// the broker setting gets lost. That can happen while RocketMQ 4.9.8 runs the store, or on a replica with another
-    /// configuration.
+    /// the broker setting gets lost. Such a loss can happen if RocketMQ 4.9.8 runs on the store for a while, or on a
+    /// replica with another configuration.
     pub(crate) hours: i64,
-    /// In log order, without overlaps; a segment's `from..to` are commit log offsets. Expired segments stay listed for
-    /// `archiveGraceMillis`.
+    /// The listed segments, in log order and without overlaps. A segment's `from..to` are commit log offsets. Expired
+    /// segments stay listed for `archiveGraceMillis`.
     pub(crate) segments: Arc<Vec<Segment>>,
     /// The range of archived offsets of each queue. The low watermark may be above its start.
     pub(crate) queues: BTreeMap<i32, Range<i64>>,
@@ -77,8 +77,9 @@ impl ArchivedTopic {
     /// The edit that makes a purge final, by raising `purged` to the topic's low watermark. `None` if there is nothing
     /// to record.
     ///
-    /// Expiry may have raised `watermark` beyond the time up to which the operator has purged. That time is then given
-    /// as `before_ms`. The edit covers only the segments that begin before it, so that later segments stay recoverable.
+    /// Expiry may have raised `watermark` beyond the time up to which the operator has purged. The caller then passes
+    /// that time as `before_ms`, and the edit covers only the segments that begin before it, so that later segments
+    /// stay recoverable.
     pub(crate) fn purge_edit(
         &self,
         mut watermark: LowWatermark,
@@ -184,7 +185,7 @@ struct Content {
 }
 
 impl ArchiveTable {
-    /// The closure must take no lock.
+    /// `inspect` runs under the table's lock, and must take no other lock.
     pub(crate) fn with_entry<R>(
         &self,
         topic: &str,

@@ -137,7 +137,8 @@ impl CatalogCopy {
             }
             CatalogCopyEdit::Complete(version) => content.version = Some(version),
             CatalogCopyEdit::Clear => {
-                // Empty the copy, but keep the broker keys, without a catalog revision (`ABSENT`).
+                // Empty the copy, but keep the broker keys: they stay in effect, and have no other table. Their
+                // revision becomes `ABSENT`.
                 for (name, entry) in std::mem::take(content).broker_keys {
                     content.insert(Entry::new(
                         Kind::BrokerKey.key(&name),

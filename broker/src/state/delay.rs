@@ -18,7 +18,7 @@ pub struct DelayQueue {
     offsets: Mutex<BTreeMap<i32, i64>>,
     arrival_signal: Signal,
     arrivals: AtomicU64,
-    /// The value of `arrivals` at the start of the last finished round of delivery.
+    /// The value that the counter `arrivals` had when the last finished round began.
     processed_arrivals: watch::Sender<u64>,
 }
 

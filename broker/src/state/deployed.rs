@@ -32,7 +32,7 @@ pub(crate) struct ActiveAttachment {
     pub(crate) read_per_kept: AtomicUsize,
     /// Whether a filter server has reported that the module does not read message bodies.
     pub(crate) ignores_bodies: AtomicBool,
-    /// The locks of `load_lock`, by the connection id of a filter server.
+    /// For each filter server, by connection id: the lock that `load_lock` returns.
     load_locks: Mutex<BTreeMap<u64, Weak<tokio::sync::Mutex<()>>>>,
 }
 
@@ -43,7 +43,8 @@ impl ActiveAttachment {
         self.module.is_empty() && self.attachment.expression().is_none()
     }
 
-    /// The lock that is held while a filter server gets the module, so that concurrent pulls send it only once.
+    /// The lock that a pull holds while it sends the module to a filter server, so that concurrent pulls send it only
+    /// once.
     pub(crate) fn load_lock(&self, connection: u64) -> Arc<tokio::sync::Mutex<()>> {
         let mut locks = self.load_locks.lock();
         locks.retain(|_, lock| lock.strong_count() > 0);
@@ -100,8 +101,8 @@ impl DeployedFilterTable {
         });
     }
 
-    /// Stores the parts received so far as the module of `version`, and activates the attachments that were waiting for
-    /// it.
+    /// Stores the parts received so far as the module of `version`, and activates the attachments that lacked this
+    /// module.
     pub(crate) fn deploy(&self, version: FilterVersion) {
         let mut waiting = self.all_attached();
         waiting

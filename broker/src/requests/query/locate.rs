@@ -2,8 +2,8 @@
 //! Searches first the commit log, and then the archive.
 //!
 //! One message can have several records: in an internal topic while it is delayed or uncommitted, in the topic to which
-//! it was sent, and in a group's retry or dead-letter topic. So `record.topic()`, where a record is stored, may differ
-//! from `state.topic`, where its message was sent.
+//! it was sent, and in a group's retry or dead-letter topic. Below, `record.topic()` is the topic in which a record is
+//! stored, and `state.topic` the one to which its message was sent.
 //!
 //! The answer lists the records in `messages`, and the groups that failed to consume them in `failures`. Its `gaps` say
 //! what could not be searched, and `is_cut` that a limit was reached.
@@ -31,10 +31,10 @@ use super::states::{RecordState, WAITING_TOPICS, group_states};
 
 /// Maximum number of records that one request reads from the log.
 const MAX_CANDIDATES: usize = 4096;
-/// With these limits, an answer fits into a frame.
+/// This limit and the next keep an answer small enough for one frame.
 const MAX_RECORD_BYTES: usize = 8 << 20;
 const MAX_GROUP_STATES: usize = 10_000;
-/// How long a search waits until the index has the messages that were stored before it.
+/// How long a search waits for the index to catch up with the log.
 const INDEX_WAIT: Duration = Duration::from_millis(500);
 /// The time limit for all index lookups. Each topic costs a lookup in each index file, which is slow if the files are
 /// not cached.
@@ -226,8 +226,8 @@ impl Search<'_> {
             failure.stored_ms = record.store_timestamp();
             self.answer.failures.push(failure);
         }
-        // A record has no stage once the message has moved on, like a timer that has fired. List such a record only if
-        // the request names the topic in which it is stored.
+        // A record has no stage once its message has been copied elsewhere, as when a timer fires. List such a record
+        // only if the request names the topic in which it is stored.
         if let Some(stage) = state.stage.or(is_in_named_topic.then_some(Stage::Queued))
             && (self.query.begin_ms..self.query.end_ms).contains(&record.store_timestamp())
             && self

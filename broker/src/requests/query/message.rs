@@ -19,7 +19,7 @@ use super::super::context::{Handled, success};
 /// Maximum bytes of messages in one answer: the largest frame, less its header.
 const MAX_ANSWER_BYTES: usize = 16_000_000;
 
-/// The index holds only hashes, so the client has to compare the keys.
+/// The answer may include messages with other keys, because the index holds only hashes. The client filters them out.
 pub(crate) fn by_key(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let header: QueryMessageRequest<'_> = request.header()?;
     let requested = match header.unique_key_query {

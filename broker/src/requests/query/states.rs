@@ -32,7 +32,7 @@ pub(super) struct RecordState<'r> {
     /// `None` if this record is no longer the message's current one, for example a timer that has fired.
     pub(super) stage: Option<Stage>,
     pub(super) due_ms: Option<i64>,
-    /// The group of a retry or a dead letter.
+    /// For a retry or a dead letter: the group that failed to consume the message.
     pub(super) failed_group: Option<&'r str>,
     /// For a retry or a dead letter: the message's state in `failed_group`, as far as this record shows. If the message
     /// has a newer record, the newer record's state counts instead.
@@ -79,8 +79,8 @@ fn stage(broker: &Broker, record: &MessageView) -> Option<Stage> {
     match record.topic() {
         _ if broker.log.is_wait_over(record) == Some(true) => None,
         name::TIMER_TOPIC | name::SCHEDULE_TOPIC => Some(Stage::Timer),
-        // Each check copies a half message to the end of its queue, so only a record that has not been checked yet is
-        // current.
+        // Each check copies a half message to the end of its queue, and that copy replaces the checked record. So only
+        // a record that has not been checked yet is current.
         name::TRANS_HALF_TOPIC => {
             let unchecked =
                 WaitQueue::half_messages(&broker.store)?.waiting_offsets(broker.log.tables());
@@ -167,7 +167,8 @@ fn consumption(broker: &Broker, group: &str, record: &MessageView) -> Consumptio
     match (is_match, progress(broker, group, record)) {
         (Some(false), _) => Consumption::FilteredOut,
         _ if model == Some(MessageModel::Broadcasting) => Consumption::Broadcast,
-        // Without a known filter the state stays `Passed`: the record was either consumed or filtered out.
+        // `Passed` means consumed or filtered out. Only the group's filter can tell which, so the state stays `Passed`
+        // if the filter is unknown.
         (Some(true), Consumption::Passed) => Consumption::Consumed,
         (_, progress) => progress,
     }
@@ -195,8 +196,8 @@ fn progress(broker: &Broker, group: &str, record: &MessageView) -> Consumption {
             None => at_position(queue.cursor()),
         }
     });
-    // A group that does not receive is judged by its consumer offset. Without an offset, it has consumed nothing in
-    // this queue.
+    // A group in pull mode has no `pop_state`, so its consumer offset decides. If it has no offset, it has consumed
+    // nothing in this queue.
     let position = || broker.positions.known_position(group, topic, queue_id);
     pop_state.unwrap_or_else(|| at_position(position().unwrap_or(0)))
 }

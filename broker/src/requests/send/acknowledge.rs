@@ -23,7 +23,7 @@ pub(super) struct StoredSend {
 }
 
 impl StoredSend {
-    /// `durability_code` is the response code with which the wait for the flush and for slaves has ended.
+    /// `durability_code` is the outcome of waiting for the flush and the slaves, as a response code.
     pub(super) fn acknowledge(
         &self,
         config: &BrokerConfig,

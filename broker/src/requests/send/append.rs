@@ -47,7 +47,7 @@ pub(crate) async fn append_collected(
     plan_all(&requests, quotas, &mut batch, &mut responder);
 
     let started = Instant::now();
-    // The messages are dispatched after the answers are written.
+    // Have the messages dispatched to their consume queues once the answers are written.
     collected.pending_dispatch.has_messages = true;
     let connection = responder.answers.connection();
     batch.store(connection, &mut session.timer, started).await;
@@ -62,8 +62,8 @@ pub(crate) async fn append_collected(
 /// Handles two rare cases before a batch is planned. Their futures are boxed to keep the task of every connection
 /// small.
 ///
-/// - Parked sends that are no longer blocked are awaited, so that the new sends need not be parked behind them.
-/// - With `quickFailover`, if the store refuses appends, a brief wait for slaves may avoid a refusal.
+/// - If earlier sends are parked but no longer blocked, waits for them, so that the new sends need not be parked too.
+/// - With `quickFailover`, if the store refuses appends, waits briefly for slaves, which may avoid a refusal.
 async fn wait_until_ready(broker: &Broker, pending_queues: &mut PendingQueues) {
     if !pending_queues.is_empty() {
         Box::pin(pending_queues.drain(broker)).await;
@@ -128,7 +128,7 @@ fn plan_all<'b: 'q, 'q>(
 
 /// Avoids storing a dead letter twice. A consumer returns a failed message with a send-back request. If it believes
 /// that this request has failed, it sends a copy to the retry topic as an ordinary send, although the send-back may
-/// have created the dead letter already. Returns that letter's location, if there is one.
+/// have created the dead letter already. If that dead letter exists, this function returns its location.
 #[cold]
 fn find_existing_dead_letter(
     broker: &Broker,

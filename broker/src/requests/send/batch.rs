@@ -32,7 +32,7 @@ pub(super) struct Batch<'b> {
     plans: Vec<Planned<'b>>,
     /// The encoded properties of all plans.
     scratch: Vec<u8>,
-    /// Sends whose message is already in the log, each with its position there.
+    /// Sends whose message is already in the log as a dead letter, each with its position there.
     already_stored: Vec<(Planned<'b>, AppendResult)>,
     /// Once the batch is stored: an outcome for each message, in the order of `plans`.
     outcomes: Vec<AppendOutcome>,

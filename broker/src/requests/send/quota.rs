@@ -19,8 +19,8 @@ use crate::quota::{Exceeded, SendQuotas};
 use crate::requests::context::{SendRequest, account_of};
 use crate::services::Broker;
 
-/// A refusal is sent after this time, which slows down a producer that tries again at once. The connection is served
-/// meanwhile, because it carries other topics too.
+/// A refusal is delayed by this time, to slow down a producer that retries at once. The connection is served meanwhile,
+/// because it carries other topics too.
 pub(super) const REFUSAL_DELAY: Duration = Duration::from_millis(20);
 /// Maximum number of interrupted queues that a connection tracks. RocketMQ's producers never send `FLAG_RESUMES`, so
 /// their entries are never removed. The table is therefore cleared when it is full.

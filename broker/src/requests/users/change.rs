@@ -34,7 +34,8 @@ use super::edit::Edit;
 /// Field of the master's answer to an envelope: the revision of the user table that includes the change. Absent if the
 /// master has ACL 2.0 off.
 const REVISION_FIELD: &str = "usersRevision";
-/// How long the master may take. It waits for its disk and its slaves.
+/// How long a slave waits for the answer to an envelope. The master answers only once its disk and its slaves have the
+/// change.
 const MASTER_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long the change may take to reach this slave after the master's answer.
 const REPLICATION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -107,8 +108,8 @@ pub(crate) fn may_be_repeat(broker: &Broker, request: &Command) -> bool {
     users.is_some_and(|users| repeat_hash(request).is_some_and(|hash| users.was_changed_by(hash)))
 }
 
-/// A hash by which a repeated request is recognised. `None` if tools do not send the request to each member, or if it
-/// cannot revoke a right.
+/// A hash by which a repeated request is recognised. `None` for kinds of request that tools do not send to each member,
+/// or that cannot revoke a right.
 fn repeat_hash(request: &Command) -> Option<RequestHash> {
     if !matches!(
         request.code,
@@ -201,7 +202,8 @@ impl ClientChange<'_> {
                 ..self.prepare_edit()?
             };
             self.authorize_and_apply(&edit, users, answer)?;
-            // Record the hash before the change takes effect, since a repeat's signature may be refused from then on.
+            // Record the hash before the change takes effect. From then on, access control may refuse a repeat, and
+            // `may_be_repeat` must recognise it.
             local_users.begin_change(hash);
             Ok(true)
         });

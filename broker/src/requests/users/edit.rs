@@ -22,7 +22,7 @@ pub(super) struct Edit<'a> {
 }
 
 impl Edit<'_> {
-    /// Returns the body of the answer.
+    /// Applies the request to `users`, and returns the body of the answer.
     pub(super) fn apply(&self, users: &mut Users) -> Result<Vec<u8>, Refusal> {
         let is_signed_by_admin = self.control.is_signed_by_admin(self.request);
         match self.request.code {
@@ -91,7 +91,7 @@ impl Edit<'_> {
         if !self.broker_accounts.iter().any(|account| account == name) {
             return change(users);
         }
-        // Try the change on a copy. For a broker's account, only a change without effect succeeds.
+        // `name` is a broker's account. Try the change on a copy, and accept it only if it leaves the user as it was.
         let mut changed = users.clone();
         change(&mut changed)?;
         if changed.has_same_login(users, name) {
