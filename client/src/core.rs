@@ -51,7 +51,7 @@ pub(crate) trait ConsumerMember: Send + Sync {
         topic: String,
         offsets: BTreeMap<MessageQueue, i64>,
     ) -> BoxFuture<'static, ()>;
-    /// The offsets that were reached in the queues of a topic.
+    /// The offset that the consumer could commit now in each of its queues of the topic.
     fn offsets(&self, topic: &str) -> BTreeMap<MessageQueue, i64>;
     fn running_info(&self) -> ConsumerRunningInfo;
     /// Calls the handler once with a message from an admin tool, outside normal consumption. `None` if the consumer has

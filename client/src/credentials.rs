@@ -33,7 +33,7 @@ impl CredentialsSource {
 
 pub(crate) struct Provider {
     provide: Box<dyn Fn() -> Credentials + Send + Sync>,
-    /// Used if `provide` panics.
+    /// The credentials that `provide` returned last. They sign a request if `provide` panics.
     last: Mutex<Option<Credentials>>,
 }
 

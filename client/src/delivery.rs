@@ -55,8 +55,8 @@ impl Recipient {
 }
 
 impl Delivery {
-    /// If the record was pulled, `queue` is its queue, and the offsets are that queue's bounds at the time. Other
-    /// callers pass `None` and zeros.
+    /// `queue` is the record's queue, if the caller knows it. `min_offset` and `max_offset` are that queue's bounds at
+    /// the time of the pull, or 0 if they are unknown.
     pub(crate) fn new(
         settings: &Settings,
         view: MessageView,
@@ -190,7 +190,8 @@ impl Delivery {
         self.shared.view.properties()
     }
 
-    /// The queue from which it was pulled. If the message is delivered again, this is a queue of the retry topic.
+    /// The queue from which the message was fetched. For a retry that came through the group's retry topic, this is a
+    /// queue of that topic.
     pub fn queue(&self) -> &MessageQueue {
         &self.shared.queue
     }

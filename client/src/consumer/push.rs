@@ -29,8 +29,8 @@ use crate::stats::ConsumerFigures;
 /// | one message, in order | [`run_ordered`](Self::run_ordered) | [`try_run_ordered`](Self::try_run_ordered) |
 /// | several messages | [`run_batched`](Self::run_batched) | [`try_run_batched`](Self::try_run_batched) |
 ///
-/// Write a handler that uses `?` as an `async fn`. In a closure, the compiler cannot infer the type of the error (E0282
-/// or E0283), unless you name it as in the example of [`try_run`](Self::try_run).
+/// If your handler uses `?`, write it as an `async fn`. In a closure, the compiler cannot infer the type of the error
+/// (E0282 or E0283), unless you name it as in the example of [`try_run`](Self::try_run).
 #[must_use = "a consumer starts only with one of the methods `run…`"]
 pub struct PushConsumerBuilder {
     spec: ConsumerSpec,
@@ -175,8 +175,8 @@ impl PushConsumerBuilder {
         O: Into<OrderedOutcome>,
     {
         self.spec.settings.is_ordered = true;
-        // Turn `max_span` off. It limits how far consumption runs ahead of a stuck message, which an ordered handler
-        // never passes.
+        // Turn `max_span` off. It limits how far consumption runs ahead of a stuck message. An ordered handler never
+        // runs ahead of one.
         self.spec.settings.limits.span = None;
         if let Some(receiving) = &mut self.spec.settings.receiving {
             receiving.in_order = true;
@@ -328,7 +328,7 @@ impl PushConsumer {
     }
 
     /// Commits the consumed messages now, and waits until the brokers have stored the offsets. Few programs need this,
-    /// because the consumer commits regularly and at its stop. It also fails if a commit was
+    /// because the consumer commits regularly and at its stop. The call also fails if a commit was
     /// [lost](crate::Error::CommitLost) since the last call.
     pub async fn try_commit(&self) -> Result<()> {
         self.handle.commit().await

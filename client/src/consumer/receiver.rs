@@ -143,7 +143,7 @@ impl Receiver {
     }
 
     /// Acknowledges messages of this receiver, with one request for each broker. A message that has been redelivered
-    /// meanwhile can no longer be acknowledged, but the other messages still are.
+    /// meanwhile can no longer be acknowledged. The call still acknowledges the other messages.
     pub async fn ack_all(&self, messages: &[Taken]) -> Result<()> {
         self.inbox.acknowledge(messages).await
     }

@@ -51,7 +51,7 @@ pub(super) struct Consumer {
     stop: Once,
 }
 
-/// Keeps a consumer running. When it is dropped, the consumer stops, even outside of the runtime.
+/// Keeps a consumer running. Dropping the handle stops the consumer, even if that happens outside the tokio runtime.
 pub(super) struct ConsumerHandle(Arc<Consumer>);
 
 impl Deref for ConsumerHandle {
@@ -134,7 +134,7 @@ impl ConsumerSpec {
         Ok(Arc::new(handle))
     }
 
-    /// Does not join the group yet.
+    /// Validates the settings and creates the consumer, which does not join the group yet.
     async fn build(self, handler: Option<HandlerFn>) -> Result<Arc<Consumer>> {
         let Self {
             core, mut settings, ..
@@ -197,9 +197,8 @@ fn new_subscription(core: &Core, topic: &str, filter: Filter) -> Result<Subscrip
     Subscription::new(topic, filter)
 }
 
-/// Waits for a stopping consumer of the same group in this client, and fails if such a consumer is running and not
-/// stopping. Brokers cannot tell the two consumers apart, so the new consumer would get the queue locks of the one that
-/// is still draining.
+/// If this client already has a consumer of the group, waits for it if it is stopping, and fails otherwise. Brokers
+/// cannot tell two such consumers apart, so the new one would get the queue locks of the one that is still draining.
 async fn wait_for_predecessor(core: &Core, group: &str) -> Result<()> {
     let predecessor = core
         .consumers

@@ -123,8 +123,8 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// How long a stop or a seek waits for the application to finish its messages. A rebalance waits equally long, but
-    /// first gives handlers their whole timeout, unless the application has set the drain time.
+    /// How long a stop or a seek waits for the application to finish its messages. A rebalance waits equally long. If
+    /// the application has set no drain time, a rebalance first gives handlers their whole timeout.
     pub(crate) fn drain(&self) -> Duration {
         self.drain.unwrap_or(Duration::from_secs(10))
     }

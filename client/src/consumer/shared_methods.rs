@@ -169,7 +169,8 @@ macro_rules! status_and_stop {
         /// The stop runs in its own task. It goes on if this call is cancelled, and every caller waits for its end.
         ///
         /// # Errors
-        /// [`Error::CommitLost`](crate::Error::CommitLost). The consumer has stopped all the same.
+        /// Fails with [`Error::CommitLost`](crate::Error::CommitLost) if consumed messages may be delivered again. The
+        /// consumer has stopped all the same.
         pub async fn stop(&self) -> Result<()> {
             self.handle.stop().await
         }

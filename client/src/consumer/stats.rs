@@ -57,7 +57,8 @@ impl Stats {
         self.started.elapsed().as_secs()
     }
 
-    /// Also drops the buckets and failures that have left their windows.
+    /// Applies `change` to the topic's bucket for `second`, and adds `failures` to that minute's count. Drops counts
+    /// that are older than their window.
     fn update_bucket(
         &self,
         second: u64,

@@ -127,8 +127,8 @@ pub enum ConsumerEvent {
         /// All queues that the consumer has in the topic now.
         queues: Vec<MessageQueue>,
     },
-    /// A queue continues at another offset: forwards if the broker has deleted unread messages, backwards if it has
-    /// lost messages and given their offsets to new ones.
+    /// A queue continues at another offset. It moves forwards if the broker has deleted unread messages. It moves
+    /// backwards if the broker has lost messages and given their offsets to new ones.
     OffsetMoved {
         /// The queue.
         queue: MessageQueue,

@@ -78,8 +78,8 @@ async fn check_ownership(queue: &AssignedQueue) -> Result<()> {
     }
 }
 
-/// A periodic commit is one-way. If the offset has not moved since the last commit, one confirmed commit follows, so
-/// that the consumer can later stop without contacting the broker.
+/// A periodic commit is one-way. If the offset has not moved since the last commit, it is also committed once with
+/// confirmation. An idle consumer can then stop without another commit.
 async fn periodic_commit(store: &OffsetStore, queue: &AssignedQueue) -> Result<()> {
     let is_idle = queue.last_commit.lock().await.offset == Some(queue.committable());
     commit(store, queue, CommitKind::Oneway).await?;

@@ -24,8 +24,8 @@ const LOCAL_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// One `take` from the queue's buffer gets the messages for at most this many handler calls.
 const MAX_CALLS_PER_TAKE: usize = 32;
-/// If a handler blocks its thread for longer than this, each call gets its own task, so that all threads are used.
-/// After `SPAWN_PERIOD`, a call is run inline and measured again.
+/// If a handler blocks its thread for longer than this, the following calls each get their own task, so that all
+/// threads are used. After `SPAWN_PERIOD`, `dispatch` runs one call itself, to measure the handler again.
 const MAX_INLINE_TIME: Duration = Duration::from_micros(100);
 const SPAWN_PERIOD: Duration = Duration::from_millis(100);
 
@@ -110,8 +110,8 @@ impl FinishedMessages {
     }
 }
 
-/// The messages of a fully successful handler call. Empty if any message failed: `settle` then handles each message of
-/// that call.
+/// The messages of a handler call that succeeded for all of them. If any message failed, `batch` is empty, because
+/// `settle` has dealt with each message.
 #[derive(Default)]
 struct ConsumedBatch {
     batch: Vec<Delivery>,

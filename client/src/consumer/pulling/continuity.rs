@@ -81,7 +81,7 @@ impl Continuity {
         }
     }
 
-    /// Returns the offset at which the master's queue diverges from what was read.
+    /// Returns the offset at which the master's queue diverges from what was read, or `None` if no divergence is found.
     pub(super) async fn check(
         &self,
         core: &Core,
@@ -120,8 +120,8 @@ impl Continuity {
     }
 
     /// For each checkpoint, searches for the first message stored after its time. If that message lies before the
-    /// checkpoint's offset, offsets were reused, and the message's offset is returned. If the first checkpoint is
-    /// intact, the result is at least its offset.
+    /// checkpoint's offset, offsets were reused, and the message's offset is returned. If only `skipped` fails this
+    /// test, the result is never below the offset of `pulled`.
     async fn find_divergence(
         &self,
         core: &Core,

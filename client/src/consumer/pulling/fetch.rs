@@ -130,7 +130,8 @@ impl Fetcher {
         self.queue.membership.budget.available() > if is_only_queue { 0 } else { held_bytes }
     }
 
-    /// An empty queue, or one with a reservation, need not wait.
+    /// Waits until the buffer is not full and the budget lets it grow. An empty queue ignores the budget, and a queue
+    /// with a reservation does not wait at all.
     async fn wait_for_room(&self) {
         let settings = &self.queue.membership.settings;
         let has_room = || {
@@ -292,8 +293,9 @@ impl Fetcher {
     }
 
     /// Makes a message that cannot be decompressed a dead letter. In two cases it returns an error instead, which stops
-    /// the queue at the message. Either this kind of consumer never makes dead letters by itself, or the compression
-    /// format is merely disabled in this build.
+    /// the queue at the message:
+    /// - The consumer never makes dead letters by itself, because it is polled, broadcasts, or retries for ever.
+    /// - The message may be intact, and this build only lacks its compression format.
     async fn dead_letter(&self, record: MessageView, error: CompressionError) -> Result<()> {
         let Membership {
             core,

@@ -21,7 +21,8 @@ use crate::error::{Error, Result};
 use crate::process_queue::ProcessQueue;
 use crate::route::any_address;
 
-/// Also the time limit of each request, so that a hung broker does not delay the next check at the other brokers.
+/// How often the brokers are asked. It is also the time limit of each request, so that a hung broker does not delay the
+/// next check at the other brokers.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Never returns.

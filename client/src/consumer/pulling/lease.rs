@@ -81,7 +81,8 @@ impl Lease {
         }
     }
 
-    /// Meaningful only after the consumer has acquired the queue.
+    /// Whether the consumer may act as the queue's owner. Ask only after the queue is acquired: a lock that is merely
+    /// requested also gives `true`.
     pub(super) fn is_owner(&self) -> bool {
         self.0.borrow().is_owner()
     }
@@ -115,7 +116,7 @@ impl Lease {
         }
     }
 
-    /// Releasing the lock closes the channel.
+    /// Waits until the lock is released, which closes the state's channel.
     pub(super) async fn wait_until_released(mut self) {
         while self.0.changed().await.is_ok() {}
     }

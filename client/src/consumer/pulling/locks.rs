@@ -1,7 +1,7 @@
 //! Acquires, renews and releases a consumer's queue locks at the brokers (`RebalanceImpl` of RocketMQ 4.9.8).
 //!
-//! One task for each broker sends all lock requests, so an unlock never overtakes a lock, and a hung broker does not
-//! delay the others.
+//! Each broker has its own task, which sends all lock and unlock requests to it. So an unlock never overtakes a lock,
+//! and a hung broker does not delay the requests to other brokers.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -188,7 +188,7 @@ impl BrokerLocks {
         self.changed.notify_one();
     }
 
-    /// Ends when nothing is claimed or left to unlock.
+    /// Sends the lock and unlock requests as they become due. Ends when nothing is claimed or left to unlock.
     async fn run(self: Arc<Self>) {
         loop {
             self.send_due_unlocks().await;

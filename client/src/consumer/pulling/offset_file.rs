@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use crate::clock::now_ms;
 use crate::error::{Error, Result};
 
-/// How far file modification times may lag behind the system clock.
+/// How far a file's modification time may lag behind the system clock.
 const FILE_TIME_LAG_MS: i64 = 20;
 
 #[derive(Clone, Copy)]
@@ -232,7 +232,7 @@ fn try_lock(path: &Path) -> io::Result<Option<File>> {
     }
 }
 
-/// The newest file whose member is not running.
+/// The most recently modified offset file whose member is not running.
 fn last_stopped_member_file(folder: &Path) -> io::Result<Option<PathBuf>> {
     let mut stopped = Vec::new();
     for entry in folder.read_dir()? {

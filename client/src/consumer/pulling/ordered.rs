@@ -89,7 +89,7 @@ async fn wait_until_ready(
     queue.wait_for_messages().await;
     loop {
         let permit = handler.acquire_permit().await;
-        // A queue that is not shared with the group has no lease, and needs none.
+        // A broadcast or manually assigned queue has no lease, and needs none.
         if queue.lease.as_ref().is_none_or(Lease::is_owner) {
             return Some(permit);
         }

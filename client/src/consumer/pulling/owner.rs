@@ -46,7 +46,7 @@ pub(super) struct QueueRunner {
     /// `None` if the consumer does not share queues with its group.
     pub(super) locks: Option<QueueLocks>,
     pub(super) fetch_state: Arc<SharedFetchState>,
-    /// Cancelled as a signal that the consumer's start is complete. Nothing is pulled before that.
+    /// Cancelled to signal that the consumer has finished starting. Nothing is pulled before that.
     pub(super) started: CancellationToken,
     /// Notified when a queue was acquired or released.
     pub(super) changed: Notify,
@@ -131,7 +131,7 @@ impl QueueRunner {
                 Ok(start) => break start,
                 Err(error) => slot.indicator.report_failure(&error),
             }
-            // The first attempt has failed, so stop delaying the consumer's start.
+            // The first attempt has failed, so the consumer's start need not wait for this queue any longer.
             tokens.acquiring = None;
             tokio::join!(
                 core.refresh_route_after_error(&slot.queue.topic),
@@ -209,7 +209,8 @@ impl QueueRunner {
         )
     }
 
-    /// Each seek starts another round of the loop, with a new `AssignedQueue`.
+    /// Consumes the queue until it has drained or its lock is lost, and then makes the final commit. Each seek starts
+    /// another round of the loop, with a new `AssignedQueue`.
     async fn consume_and_commit(
         &self,
         slot: &Arc<QueueSlot>,

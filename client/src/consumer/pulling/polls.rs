@@ -1,5 +1,6 @@
 //! Implements `PullConsumer::poll`. A polled batch stays *unfinished* until it is marked as consumed, which lets its
-//! offsets be committed. `commit` marks it. With automatic commit, so do the next `poll` and `shutdown`.
+//! offsets be committed. A call of `commit` marks the batch. With automatic commit, `shutdown` and the next `poll` mark
+//! it too.
 //!
 //! The application may clone the consumer; each clone has a `Poller`, and all share one `PollState`. Batches are
 //! tracked for each clone, so that one worker's poll does not finish the messages that another is still processing.
@@ -133,8 +134,9 @@ impl Poller {
     }
 
     /// Finishes this clone's messages. A clone that has never polled is probably used only to commit or to shut down,
-    /// so it finishes the messages of the other clones. It does so only if at most `max_others` live clones have
-    /// polled. `commit` sets no limit, and `shutdown` passes 1.
+    /// so it finishes the messages of the other clones. It leaves them unfinished if more than `max_others` live clones
+    /// have polled. `commit` sets no limit. `shutdown` passes 1, because one of several workers may still be processing
+    /// its messages.
     pub(in crate::consumer) fn finish_own_or_others(&self, max_others: usize) {
         self.finish_own();
         let mut unfinished = self.polls.unfinished.lock();

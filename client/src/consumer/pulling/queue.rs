@@ -35,7 +35,7 @@ pub(super) enum Phase {
     /// A seek to this offset is pending. The messages pulled so far are discarded.
     SeekingTo(i64),
     /// The consumer has given up the queue, and the offset to commit can no longer advance. A message that is finished
-    /// now will be redelivered. The first such case is reported to the application as a lost commit.
+    /// now will be redelivered. The first such message is reported to the application as a lost commit.
     Closed {
         has_reported_loss: bool,
     },

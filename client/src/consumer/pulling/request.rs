@@ -1,8 +1,8 @@
 //! Sends one pull request (`PullAPIWrapper` of RocketMQ 4.9.8): to a filter server if the subscription has a
 //! WebAssembly filter, and otherwise to the master or a slave.
 //!
-//! If the liveness monitor finds the server unresponsive and the route has an alternative, the pull ends with
-//! `TryAgain`, and the next pull goes to the alternative.
+//! The consumer's liveness monitor probes servers whose pulls stay unanswered. If it finds the server unresponsive and
+//! the route has another one, the pull ends with `TryAgain`, and the next pull goes to that other server.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -87,8 +87,8 @@ impl Pull<'_> {
             // `call` monitors only the filter server, which may still answer probes while the broker behind it hangs.
             // So monitor the broker too. `broker_watch` only tells the monitor what to watch; no second pull is sent.
             //
-            // Set the hold time to zero, so that a successful probe of the broker does not mark the queue as healthy. A
-            // live broker does not show that the filter server has accepted this pull.
+            // With a hold time above zero, a successful probe of the broker would mark the queue as healthy. That would
+            // be wrong: a live broker does not show that the filter server has accepted this pull.
             let broker_watch = LongPoll {
                 hold: Duration::ZERO,
                 ..self.long_poll(broker.addr)
@@ -230,7 +230,7 @@ impl Pull<'_> {
             .collect()
     }
 
-    /// Also uploads the filter if the server asks for it.
+    /// Sends the pull to one of the broker's filter servers, and uploads the filter if that server asks for it.
     async fn pull_through_filter_server(
         &self,
         route: &Route,

@@ -68,8 +68,9 @@ impl<'a> SendBack<'a> {
             .await
     }
 
-    /// The broker's record does not count retries made within this process. So if there were any, this sends a copy
-    /// with the true count, and falls back to a send-back only if sending the copy fails.
+    /// Makes the message a dead letter. The broker's record does not count retries made within this process. If there
+    /// were any, this sends a copy with the true count. It uses a send-back if there were none, or if sending the copy
+    /// fails.
     pub(super) async fn dead_letter(&self, delivery: &Delivery) -> Result<()> {
         if delivery.local_retries > 0 && self.send_dead_letter(delivery).await.is_ok() {
             return Ok(());
@@ -86,7 +87,7 @@ impl<'a> SendBack<'a> {
             .await
     }
 
-    /// The request identifies the record by its commit-log offset.
+    /// Sends a send-back request, which identifies the record by its commit-log offset.
     async fn request_send_back(&self, delivery: &Delivery, level: i32) -> Result<()> {
         let queue = delivery.queue();
         let addr = if queue.broker_name.is_empty() {
@@ -172,7 +173,8 @@ impl<'a> SendBack<'a> {
             properties,
             body: record.body_bytes(),
             unique_keys: delivery.id(),
-            // Lets the broker choose the delay, up to its highest level.
+            // Only producers check this field. The copy's level is in its `DELAY` property. The broker lowers a level
+            // that is too high.
             delay_level: 0,
             is_timed: delay_property.is_some_and(|(name, _)| name != property::DELAY),
             reconsume_times: delivery.attempts().saturating_add(1),
@@ -189,7 +191,7 @@ impl<'a> SendBack<'a> {
                 continue;
             }
             let queue = MessageQueue::new(&*outgoing.topic, broker, 0);
-            // The 1 is the queue count if the broker has to create the topic.
+            // The argument 1 is the number of queues that the topic gets if the broker has to create it.
             let request = outgoing.request(CLIENT_INNER_PRODUCER_GROUP, 1, &queue);
             match self.core.remoting.call(addr, request, TIMEOUT).await {
                 Ok(answer) => match answer.code {

@@ -56,7 +56,7 @@ pub(super) async fn report_stalls(queue: &AssignedQueue, is_polled: bool) {
     }
 }
 
-/// Whether the queue's buffer has no more messages for the application, and no room to pull more.
+/// Whether the queue's buffer has no further message to hand to the application, and no room to pull more.
 fn is_blocked(queue: &AssignedQueue) -> bool {
     let membership = &queue.membership;
     queue.with_buffer(|messages| {

@@ -64,8 +64,8 @@ pub(super) struct StartOffsets {
     membership: Arc<Membership>,
     store: OffsetStore,
     recorded_topics: Mutex<HashMap<String, Arc<OnceCell<()>>>>,
-    /// A queue with neither a stored offset nor an entry here is read from its beginning: it was added later, or its
-    /// broker has lost an offset that this consumer had seen.
+    /// The fallback of each queue. A queue with neither a stored offset nor an entry here is read from its beginning.
+    /// Such a queue was added after the subscription, or its broker has lost an offset that this consumer had seen.
     fallbacks: Mutex<BTreeMap<MessageQueue, Fallback>>,
 }
 
@@ -142,7 +142,7 @@ impl StartOffsets {
         }
     }
 
-    /// Also discards the queue's fallback, which applies only once.
+    /// Returns the queue's start offset, and discards its fallback, which applies only once.
     pub(super) async fn resolve(&self, queue: &MessageQueue) -> Result<StartOffset> {
         // Fetch the route and record the fallbacks, in case the application has assigned a queue of a new topic. Record
         // them even if the route lookup fails, so that a topic that appears later is read from its beginning.
@@ -157,8 +157,9 @@ impl StartOffsets {
     /// Commits the recorded end offsets of the queues in which the group has no offset. Otherwise a member that
     /// subscribes later could be assigned such a queue, start at a later end, and skip messages.
     ///
-    /// Does nothing if any fallback is a time. That happens, for example, if a broker has not returned an end offset,
-    /// and a commit would wait for that broker again. Each queue's offset is then committed when the queue is assigned.
+    /// Does nothing if any fallback is a time. That happens, for example, if a broker has failed to return an end
+    /// offset; committing now would mean waiting for that broker again. Each queue's offset is instead committed when
+    /// the queue is assigned.
     pub(super) async fn commit_end_offsets(&self, topic: &str) {
         let fallbacks = self.fallbacks_of(topic);
         if !fallbacks
@@ -188,7 +189,7 @@ impl StartOffsets {
             return Ok(());
         }
         let start = self.choose(queue, None).await?;
-        // The choice takes several requests, during which another member may have started.
+        // `choose` may take several requests. Another member may have stored an offset meanwhile, so read again.
         if self.store.read(queue).await?.is_none() {
             self.store
                 .write(queue, start.offset(), CommitKind::Confirmed)

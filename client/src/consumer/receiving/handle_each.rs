@@ -19,8 +19,8 @@ use crate::consumer::settings::MAX_INVISIBLE;
 use crate::error::Error;
 
 /// A handler call keeps its permit while its messages are settled, so that unsettled messages do not pile up. If
-/// settling takes longer than this, the permit is released, so that one slow broker does not block the messages of the
-/// others.
+/// settling takes longer than this, the permit is released, so that one slow broker does not block the messages of
+/// other brokers.
 const SLOW_BROKER_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(in crate::consumer) async fn handle_each(inbox: Arc<Inbox>, handler: Arc<Handler>) {
@@ -93,7 +93,8 @@ async fn handle(
     }
 }
 
-/// If settling fails for good, the message will be redelivered. The failure is reported as a lost commit.
+/// Settles the message as `outcome` says. If that fails for good, the failure is reported as a lost commit, and the
+/// broker will redeliver the message.
 async fn settle(membership: &Membership, message: &Taken, outcome: Outcome) {
     loop {
         let settled = match outcome {

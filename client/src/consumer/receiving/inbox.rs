@@ -38,7 +38,7 @@ const ERROR_BACKOFF: Duration = Duration::from_millis(500);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a call waits for a broker that should have answered.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
-/// A message is buffered for its invisible time divided by this number, and at most for `MAX_BUFFER_TIME`.
+/// A message waits in the buffer for its invisible time divided by this number, but no longer than `MAX_BUFFER_TIME`.
 const BUFFER_TIME_DIVISOR: u32 = 20;
 const MAX_BUFFER_TIME: Duration = Duration::from_millis(100);
 /// A source that always answers after another one could have its messages given back every time, and starve. So such a
@@ -120,9 +120,9 @@ impl Inbox {
     /// Waits, for up to `ANSWER_TIMEOUT`, until every source has been tried once. That first request makes the broker
     /// store a new group's start offsets.
     ///
-    /// The application may begin to send when this returns. If a queue's end were looked up after that, the group would
-    /// skip those messages. So if a broker has not answered in time, a new group reads that broker's queues from the
-    /// beginning.
+    /// The application may begin to send as soon as this returns. A queue's end that is looked up later could lie past
+    /// those messages, and the group would skip them. So if a broker has not answered in time, a new group reads that
+    /// broker's queues from the beginning.
     pub(in crate::consumer) async fn wait_for_start_offsets(&self) {
         let all_tried = self.membership().health.wait_until_all_tried();
         if timeout(ANSWER_TIMEOUT, all_tried).await.is_ok() {
@@ -257,9 +257,9 @@ impl Inbox {
                 {
                     self.fetch_if_idle(entry, FetchKind::Messages { max, until });
                 }
-                // After the deadline, the answers to polls that have just ended may still be on their way. With a
-                // `wait` of zero, they always are. Wait for those answers, but not for polls that a broker may hold
-                // longer. `None` ends the call.
+                // After the deadline, the answers to polls that have just ended may still be on their way. That is
+                // always so if `wait` is zero. Wait for those answers, but not for polls that a broker may hold longer.
+                // If no such answer is due, `wake_at` is `None` and the call ends.
                 if now < deadline {
                     Some(deadline)
                 } else {
@@ -374,7 +374,7 @@ impl Inbox {
         let Membership { core, stopping, .. } = self.membership();
         let topic = &source.key.topic;
         source.health.report_failure(&error);
-        // Errors of the retry topic do not fail the call: that topic holds only retries left from pull mode, and
+        // Errors of the retry topic do not make `receive` fail: that topic holds only retries left from pull mode, and
         // replayed dead letters.
         let fails_call = !is_transient(&error) && !topic.starts_with(name::RETRY_PREFIX);
         self.update(source, |entry| {
@@ -452,8 +452,8 @@ impl Inbox {
             .received_queues(group)
             .await
             .ok()?;
-        // A problem may mean that a broker is missing from the sum. With `ReceiveLimit` and `Stalled`, however, the
-        // broker still answers.
+        // While the consumer reports a problem, a broker may be missing from the sum. `ReceiveLimit` and `Stalled` are
+        // exceptions, because the broker still answers.
         let hides_lag =
             |error: &Error| !matches!(error, Error::ReceiveLimit { .. } | Error::Stalled { .. });
         let status = self.membership().status();
@@ -496,7 +496,8 @@ impl Inbox {
         .await;
     }
 
-    /// Call this after the member has left its group.
+    /// Waits a limited time for the `fetch` tasks, which give back the messages that no call has taken. Call this after
+    /// the member has left its group, because only then do the brokers end its long polls.
     pub(in crate::consumer) async fn wait_until_handed_over(&self) {
         self.requests.close();
         _ = timeout(

@@ -125,7 +125,8 @@ impl Settler {
             .try_for_each(|result| effects.track(result))
     }
 
-    /// Pass `delivery` for a retry or a rejection, because the message may become a dead letter.
+    /// Asks the broker to apply `change` to one message. For a retry or a rejection, pass `delivery`: its error text
+    /// goes to the broker, and it is needed to report a dead letter.
     pub(super) async fn change(
         &self,
         receipt: &Receipt,

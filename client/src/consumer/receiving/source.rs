@@ -104,7 +104,7 @@ impl MessageSource {
         })
     }
 
-    /// Makes a new group read from the beginning. Call this if the consumer's start returns before this source has
+    /// Makes a new group read from the beginning. Call this if the consumer finishes starting before this source has
     /// looked up the queues' ends.
     pub(super) fn cancel_start_at_end(&self) {
         self.begins_at_end.store(false, Ordering::Relaxed);
@@ -138,8 +138,8 @@ impl MessageSource {
         Ok((is_in_time && !ends.is_empty()).then(|| ends.join(",")))
     }
 
-    /// Stopping the consumer does not cancel the request, because the messages of a discarded answer would stay hidden.
-    /// Instead, the broker ends the request when this member leaves the group.
+    /// Sends one request. Stopping the consumer does not cancel it, because the messages of a discarded answer would
+    /// stay hidden. Instead, the broker ends the request when this member leaves the group.
     pub(super) async fn fetch(&self, kind: FetchKind) -> Result<FetchedMessages> {
         let membership = &*self.settler.membership;
         let Membership { core, stopping, .. } = membership;

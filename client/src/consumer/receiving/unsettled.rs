@@ -2,9 +2,8 @@
 //! application has not finished such a message within `STALLED_AFTER`, or if the queue is ordered and a message keeps
 //! failing.
 //!
-//! A message that this consumer has returned or dropped may since have been finished by another member or skipped by an
-//! operator. So `possibly_stalled_queues` only names suspects, and `find_stall` decides with the broker's
-//! `QueueProgress`.
+//! After this consumer has returned or dropped a message, another member may finish it, or an operator may skip it. So
+//! `possibly_stalled_queues` only names suspects, and `find_stall` decides with the broker's `QueueProgress`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -59,8 +58,8 @@ impl Entry {
             (DeliveryState::Held { .. }, _) => true,
             // Without ordering, no later message waits for a retry.
             (DeliveryState::Returned, _) if !progress.is_ordered => false,
-            // The message blocks the queue if it is the oldest unacknowledged one. If the oldest is a later one, this
-            // message is done.
+            // The message blocks the queue if it is the oldest unacknowledged one. If the oldest unacknowledged message
+            // comes after it, it is already finished.
             (_, Some(oldest)) if oldest >= offset => oldest == offset,
             // The broker reports no offset, or an earlier one, so this message's state is unknown. Keep tracking it for
             // a limited time.
