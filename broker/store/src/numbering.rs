@@ -50,8 +50,8 @@ pub fn restore_next_offsets(
             offsets.raise(topic, queue_id, next_offset);
             had_messages
         });
-        // If the queue has had no message here, tell its consume queue where to start. Otherwise its messages determine
-        // the start, even if they are not dispatched yet.
+        // If the queue has had no message in this store, tell its consume queue where to start. A queue that has had
+        // messages starts at the first of them, even if that one is not dispatched yet.
         if !had_messages {
             store
                 .queues()

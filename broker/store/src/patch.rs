@@ -1,7 +1,7 @@
 //! Reports what the commit log has lost, and patches it with intact records from another broker.
 //!
-//! A lost journal record is normally noticed because a later one points to it. Nothing points to the last record, so
-//! this file detects its loss from what recovery has seen.
+//! A lost journal record is normally noticed because a later one points to it. Nothing points to the journal's last
+//! record, so its loss is detected here, from recovery's findings.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -30,8 +30,8 @@ const MAX_SEARCH_BYTES: i64 = 16 << 20;
 
 /// The log range of the journal's last record, if that record was on disk and is now damaged or truncated.
 ///
-/// Damage may destroy a record's header, its topic name or all of it, so no single sign is enough. This takes the
-/// latest candidate from four sources:
+/// Damage may destroy a record's header, its topic name or all of it, so no single sign is enough. Four sources supply
+/// candidates, and the one that starts latest in the log is returned:
 ///
 /// 1. The record with which the journal's consume queue ended before recovery, if the queue is shorter now.
 /// 2. Journal records that recovery has truncated from the log (`report.cut`).
@@ -63,7 +63,8 @@ pub fn lost_journal_end(store: &Store) -> Option<Range<i64>> {
     let flushed_candidates = truncated
         .chain(dropped_from_queue)
         .filter(|log_range| log_range.end <= pre_recovery.flushed);
-    // A damaged record keeps its queue entry, so a candidate may end exactly where the journal's consume queue does.
+    // A candidate that ends earlier than the journal's consume queue is not the last record. An equal end counts,
+    // because a damaged record keeps its queue entry.
     let may_be_last_record = |log_range: &Range<i64>| {
         log_range.end >= queue_end && log_range.start >= store.log().min_offset().get()
     };
@@ -197,10 +198,11 @@ pub fn apply_patches(
     index.load(false, Checkpoint::load(disk, root)?.index_timestamp)?;
     for patch in patches {
         let log_range = patch.log_range();
-        // Index and queues may have been built without these records.
+        // Index and queues may have been built without the patched records, so the next start has to dispatch them.
         index.truncate(log_range.start)?;
         Checkpoint::load(disk, root)?.mark_never_dispatched(disk, root, log_range.start)?;
-        // A file may be lost, or recovery may have deleted it with the end of the log.
+        // Create the log files that the patch needs. A file may be lost, or recovery may have deleted it when it
+        // truncated the log.
         for base in (log_range.start - log_range.start % size..log_range.end).step_by(size as usize)
         {
             if files.iter().all(|file| file.base != base)

@@ -19,8 +19,8 @@ use crate::delay_level::SCHEDULE_TOPIC;
 use crate::dispatch_record::{DispatchProperties, DispatchRecord};
 use crate::offset::{PhysicalOffset, QueueOffset};
 
-/// Under load, the threads that follow the log are rarely more records behind than this. A cached record takes 80
-/// bytes.
+/// Even under load, the dispatch threads are rarely more than this many records behind the log's end. A cached record
+/// takes 80 bytes.
 const MAX_RECORDS: usize = 16 * 1024;
 const COPY_BATCH: usize = 256;
 const PREFETCH_BATCH: usize = 16;
@@ -50,9 +50,9 @@ pub(crate) struct PropertiesDigest {
 }
 
 impl PropertiesDigest {
-    /// Extracts the digest from a message's properties, which must be UTF-8. The record stores `message_properties`
-    /// followed by `batch_properties`, those of the enclosing batch request. `None` for the schedule topic, whose queue
-    /// entries also need the store time.
+    /// Extracts the digest from a message's properties, which must be UTF-8. `batch_properties` are the properties of
+    /// the enclosing batch request, which the record stores after `message_properties`. Returns `None` for the schedule
+    /// topic, whose queue entries also need the store time.
     pub(crate) fn of(
         topic: &str,
         message_properties: &[u8],
@@ -208,7 +208,7 @@ pub(crate) struct RecentRecords {
 }
 
 impl Default for RecentRecords {
-    /// Allocates address space for all records at once. The memory is used when they are added.
+    /// Allocates address space for all records at once. Physical memory is used only as records are added.
     fn default() -> Self {
         Self {
             records: Mutex::new(VecDeque::with_capacity(MAX_RECORDS)),

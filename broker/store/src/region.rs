@@ -175,8 +175,8 @@ impl Region {
     }
 
     /// Remaps the pages of a range as read-only, to make the following sync cheaper. The sync would otherwise
-    /// write-protect each dirty page separately, with a TLB shootdown each time; remapping needs only one. Concurrent
-    /// readers are merely delayed.
+    /// write-protect each dirty page separately, with a TLB shootdown for each page. Remapping needs only one
+    /// shootdown. Concurrent readers are merely delayed.
     ///
     /// # Errors
     /// If the pages could not be mapped now. They are then mapped when they are read.
@@ -189,8 +189,8 @@ impl Region {
         self.populate(range, Populate::Clean)
     }
 
-    /// Syncs a range of the file, and the metadata that is needed to read it. `None` if the region is not the file
-    /// itself; then the caller must sync the file.
+    /// Syncs a range of the file, and the metadata that is needed to read it. Returns `None` if the region is a private
+    /// copy or heap memory. Then the caller must sync the file.
     pub(crate) fn sync(&self, range: Range<usize>) -> Option<io::Result<()>> {
         match self.is_copy {
             true => None,

@@ -32,7 +32,8 @@ const ENTRIES_PER_READ: i64 = 128;
 pub struct ScrubPass {
     /// The range of the log that is not checked yet. It starts at a record boundary.
     remaining: Range<i64>,
-    /// The checks that are still to run, one for each index file whose records the pass has covered.
+    /// The pending checks of the index's hash chains. An index file gets one when the pass has checked all the records
+    /// that the file refers to.
     chain_checks: Vec<ChainCheck>,
     /// The index is rebuilt at most once in a pass. On a disk that loses writes, each step would otherwise rebuild it.
     has_rebuilt_index: bool,
@@ -123,7 +124,8 @@ impl ScrubPass {
         // If the position is not saved, a restart only repeats a part of the work.
         let _ = save_position(store, next);
         if let Some(indexer) = indexer {
-            // Schedule the index files that end in the checked range. The last step takes all remaining files.
+            // Schedule a chain check for each index file whose last record lies in the checked range. The last step of
+            // the pass does so for all remaining files.
             self.chain_checks = indexer
                 .index
                 .chain_checks(&(from..next.unwrap_or(i64::MAX)));
@@ -148,7 +150,7 @@ impl ScrubPass {
     }
 
     fn rebuild_index(&mut self, store: &Store, log_offset: i64) -> Result<(), StoreError> {
-        // Retention may have deleted the offset's file during the check.
+        // Retention may have deleted the log file that contains `log_offset` during the check.
         let Some(indexer) = store
             .indexer()
             .filter(|_| log_offset >= store.log().min_offset().get())

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 
-/// A condition variable for both threads and async tasks, whose condition reads the caller's own atomics. After
-/// changing those atomics, call [`Signal::notify`].
+/// A condition variable for both threads and async tasks. The condition that they wait for reads atomics that belong to
+/// the caller. After changing those atomics, call [`Signal::notify`].
 #[derive(Debug, Default)]
 pub struct Signal {
     waiter_count: AtomicUsize,

@@ -121,8 +121,9 @@ fn log_file_size(config: &StoreConfig, disk: &dyn Disk) -> Result<u64, StoreErro
 /// The file size of the consume queues in `folder`: the configured size if any file has it or there are no files,
 /// otherwise the longest file's length.
 ///
-/// Recovery erases the end of a file by shortening it for a moment, and a crash can leave it short. So if only one file
-/// has the longest length, that length is used only if the configured size does not fit.
+/// Recovery erases the end of a file by shortening it for a moment, and a crash can leave it short. The length of a
+/// single file is therefore weak evidence: if no other file has the longest length, the configured size is kept as long
+/// as it fits the files.
 fn queue_file_size(disk: &dyn Disk, folder: &Path, configured: u64) -> Result<u64, StoreError> {
     let folders = |path: &Path| -> Result<_, StoreError> {
         let entries = list(disk, path)?.into_iter();

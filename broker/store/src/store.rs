@@ -8,8 +8,8 @@
 //!
 //! - `delete_topic_below` is the usual one. The broker has written the deletion to the journal, which gives every
 //!   replica the same offset.
-//! - `delete_topic` and `clean_unused_topics` have no such record, and use the current end of the log. `delete_topic`
-//!   serves a slave whose master has no journal, such as RocketMQ.
+//! - `delete_topic` and `clean_unused_topics` have no journal record, and use the current end of the log.
+//!   `delete_topic` serves a slave whose master has no journal, such as RocketMQ.
 //!
 //! Threads: `store-dispatch` (log → queues), `store-index` (log → index), `store-ckpt` (queues and index → disk),
 //! `store-cleaner` (old files), and those of [`LogStore`].
@@ -57,7 +57,7 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 /// A query by key waits at most this long for the index to catch up with the dispatcher.
 const INDEX_WAIT_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Topics whose queues are never deleted as unused, although no topic table contains them.
+/// Topics whose queues are never deleted as unused, although the broker's topic table does not list them.
 const KEPT_TOPICS: [&str; 5] = [
     name::TRANS_HALF_TOPIC,
     name::TIMER_TOPIC,
@@ -67,7 +67,8 @@ const KEPT_TOPICS: [&str; 5] = [
 ];
 
 /// System topics that hold delayed or transactional messages destined for other topics. Some of these messages may
-/// belong to a topic that is being deleted, so that topic's deletion must be recorded even if its own queues are empty.
+/// belong to a topic that is being deleted, so the deletion of such a topic must be recorded even if its own queues are
+/// empty.
 const STAGING_TOPICS: [&str; 4] = [
     name::TIMER_TOPIC,
     name::SCHEDULE_TOPIC,
@@ -320,8 +321,8 @@ impl Store {
         (self.log().max_offset().get() - self.dispatcher.position().get()).max(0)
     }
 
-    /// Deletes the queues of a topic, whose offsets start at 0 again. Returns the number of queues. When the call has
-    /// returned, they cannot come back, even after a power cut.
+    /// Deletes the queues of a topic, so that its offsets start at 0 again. Returns the number of deleted queues. Once
+    /// the call has returned, not even a power cut brings the queues back.
     pub fn delete_topic(&self, topic: &str) -> Result<usize, StoreError> {
         self.delete_topics(&[topic])
     }
@@ -339,9 +340,10 @@ impl Store {
         if below <= self.log().min_offset() || self.queues.is_deleted(topic, below.get()) {
             return Ok(());
         }
-        // The recreated topic may already have messages, so its queue offsets cannot simply be reset to 0. Recompute
-        // them with dispatch paused (`skip_deleted_topic`) and appends blocked (`with_queue_offsets`). These two calls
-        // pass on the result of `recompute_next_offsets`, which is false if there are no messages to delete.
+        // The topic may have been created again and have new messages, so its queue offsets cannot simply be reset
+        // to 0. Recompute them with dispatch paused (`skip_deleted_topic`) and appends blocked (`with_queue_offsets`).
+        // These two calls pass on the result of `recompute_next_offsets`, which is false if there are no messages to
+        // delete.
         let recount =
             |offsets: &mut QueueOffsets| self.recompute_next_offsets(topic, below, offsets);
         let recount = || self.log_store.with_queue_offsets(recount);
@@ -399,7 +401,8 @@ impl Store {
     fn delete_topics(&self, topics: &[&str]) -> Result<usize, StoreError> {
         let _one_at_a_time = self.deletion.lock();
         self.begin_deletion(topics)?;
-        // Messages after these offsets are new, and are not deleted.
+        // `forget_topic` resets the topic's queue offsets, and returns the log offset from which its messages are new.
+        // Those are not deleted.
         let forget = |topic: &&str| self.log_store.forget_topic(topic);
         let below: Vec<_> = topics.iter().map(forget).collect();
         // Flush before recording these log offsets. Otherwise a power cut could shorten the log, and new messages would
@@ -417,8 +420,9 @@ impl Store {
     }
 
     /// Records on disk that the topics are being deleted. This must happen before their queue offsets restart at 0. In
-    /// the log, a message with queue offset 0 is the only sign of the deletion. If a power cut lost that message but
-    /// kept the next, recovery could not tell that the next belongs to a new topic.
+    /// the log, the only sign of the deletion is a new message with queue offset 0. If a power cut lost that message
+    /// but kept the following one, recovery could not tell that the kept message belongs to a new topic of the same
+    /// name.
     fn begin_deletion(&self, topics: &[&str]) -> Result<(), StoreError> {
         self.log_store.flush()?;
         let from = self.log().flushed_offset();
@@ -449,7 +453,7 @@ impl Store {
     }
 
     /// Deletes the files of queues whose messages are all deleted from the log. The queues keep their next offsets.
-    /// Only done at the command of an administrator. Returns topic and queue id of each.
+    /// Only done at the command of an administrator. Returns the topic and queue id of each such queue.
     pub fn clean_expired_queues(&self) -> Result<Vec<(Box<str>, i32)>, StoreError> {
         let _one_at_a_time = self.deletion.lock();
         let log_min = self.log().min_offset().get();
@@ -488,7 +492,7 @@ impl Store {
     /// # Errors
     /// If something could not be written. Then the next start recovers as after a crash.
     pub fn close(&self) -> Result<(), StoreError> {
-        // If this fails, closing the log tries it again.
+        // An error is ignored, because `LogStore::close` stops the appends again.
         let _ = self.log_store.stop_appends();
         let flushed = self.log_store.flush();
         self.dispatcher

@@ -1,7 +1,8 @@
 //! Measures the fsyncs of the commit log, so that the broker can detect a slow or hung disk: how long running syncs are
 //! overdue, and how long recent ones took.
 //!
-//! The *wait* measures how long recent syncs have held up sends. The *recurring wait* leaves out isolated stalls.
+//! The *wait* measures how long recent syncs have held up sends. The *recurring wait* is a similar figure that leaves
+//! out isolated stalls.
 //!
 //! Reading the results never waits for the disk. All times are monotonic, and come from the caller.
 
@@ -23,8 +24,8 @@ const MIN_SYNCS: u32 = 3;
 const MAX_AGE: Duration = Duration::from_secs(30);
 /// Up to this many stalls within `MAX_AGE` count as accidents, and are left out of the recurring wait.
 const ACCIDENTAL_STALLS: usize = 2;
-/// The recurring wait is capped by the longest sync within this time before the newest sync ended, so that the wait
-/// falls when the disk recovers.
+/// The recurring wait is at most the longest sync of this last period, counted back from the end of the newest sync. So
+/// the figure falls as soon as the disk recovers.
 const LATEST: Duration = Duration::from_secs(1);
 /// A sync that was overdue for this long has stalled, whatever its size.
 const STALL: Duration = Duration::from_secs(1);
@@ -109,8 +110,8 @@ impl SyncMonitor {
         buckets.push_back(bucket);
     }
 
-    /// Ends a sync without recording its duration. For other disk work, which can reveal a hung disk, but whose
-    /// duration is not that of a log sync.
+    /// Ends a sync without recording its duration. This is for disk work other than log syncs: it can reveal a hung
+    /// disk, but its duration would distort the sync times.
     pub(crate) fn finish_untimed(&self, sync: RunningSync) {
         let running = &mut self.0.lock().running_deadlines;
         if let Some(index) = running.iter().position(|due| *due == sync.due) {

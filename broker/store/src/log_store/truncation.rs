@@ -56,9 +56,9 @@ impl QuarantineKind {
 }
 
 impl LogStore {
-    /// Makes the next recovery truncate the log at `point`, which must be the start of a record. Copies what follows to
-    /// a file, and returns its path; `None` if nothing follows. This store takes no more messages: close it and open it
-    /// again.
+    /// Makes the next recovery truncate the log at `point`, which must be the start of a record. Copies the log from
+    /// `point` on to a file in `cut/`, and returns that file's path. Returns `None` if the log has nothing there. This
+    /// store takes no more messages: close it and open it again.
     ///
     /// # Errors
     /// When the copy cannot be written, for example on a full disk. Then nothing will be truncated.
@@ -78,7 +78,7 @@ impl LogStore {
         }
         // An error means that a preallocated file could not be removed, which does no harm.
         let _ = self.stop_appends();
-        // `point` may lie in a file that is deleted by now: then the whole log is discarded.
+        // Retention may have deleted the file that contains `point`. Then the whole log is discarded.
         let range = point.max(start).get()..end.get();
         let files = Arc::new(self.log().files_in(range.start, range.end));
         let copy = quarantine(&*self.disk, &self.root, &files, range, kind)?;

@@ -112,7 +112,7 @@ impl<'a> TieredQueue<'a> {
         }
     }
 
-    /// Whether only the archive has an offset.
+    /// Whether the message at `offset` is in the archive, and no longer in the local log.
     #[must_use]
     pub fn needs_archive(self, offset: i64) -> bool {
         offset < self.local().start && self.archive_containing(offset).is_some()
@@ -249,7 +249,7 @@ impl<'a> TieredQueue<'a> {
         let local = self.local();
         let start = self.min_offset(local.start);
         // Prepare the answer for an offset that neither tier has: `NoMatchedMessage`, with a next offset after the gap.
-        // The status `OffsetTooSmall` would make the consumer drop what it has fetched.
+        // The status `OffsetTooSmall` would make the consumer drop the messages that it has already fetched.
         let after_gap = if offset < start {
             start
         } else {
@@ -265,9 +265,9 @@ impl<'a> TieredQueue<'a> {
             behind_bytes: 0,
             suggest_pulling_from_slave: false,
         };
-        // Expiry may advance the archive's start past `offset` at any moment. Testing against that new start would skip
-        // the scan and return `after_gap`, which would move the consumer past the whole archive. So test against
-        // `start` as read above.
+        // Compare `offset` with `start` as it was read above, because expiry may advance the archive's start past
+        // `offset` at any moment. With the new start, the scan would be skipped, and `after_gap` would move the
+        // consumer past the whole archive.
         let should_scan_archive = offset >= start
             && self
                 .archived()

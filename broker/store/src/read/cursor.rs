@@ -40,7 +40,7 @@ impl QueueCursor {
         self.offset
     }
 
-    /// Skips filler, and returns the entry of the next message without consuming it. `None` at the end of the queue.
+    /// Skips fillers, and returns the entry of the next message without consuming it. `None` at the end of the queue.
     ///
     /// # Errors
     /// As [`Reader::entries`].
@@ -69,8 +69,8 @@ impl QueueCursor {
         &self.queue
     }
 
-    /// Verifies the entry at the cursor and the entry before it against the commit log. `Reader::checked_entry` repairs
-    /// a wrong entry as a side effect, so its results are discarded.
+    /// Verifies the entry at the cursor and the entry before it against the commit log. `Reader::checked_entry` is
+    /// called only because it repairs a wrong entry. The entries that it returns are not needed.
     ///
     /// # Errors
     /// As [`Reader::checked_entry`].

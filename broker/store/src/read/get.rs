@@ -1,7 +1,7 @@
 //! Serves a pull: gets messages of a consume queue from an offset on (`DefaultMessageStore` of RocketMQ 4.9.8).
 //!
-//! Normally each queue entry leads straight to its record. If an entry does not, `process_suspect_entry` finds out why,
-//! which is slower.
+//! Normally each queue entry leads straight to its record. If an entry does not, the slower `process_suspect_entry`
+//! finds out why.
 
 use std::cell::RefCell;
 
@@ -30,9 +30,9 @@ pub struct GetRequest<'a> {
     pub queue_id: i32,
     /// Offset of the first message.
     pub offset: QueueOffset,
-    /// Maximum number of messages. The limits of the settings apply too. The first message is always returned.
+    /// Maximum number of messages. The store's configured limits apply too. The first message is always returned.
     pub max_count: usize,
-    /// Maximum number of bytes. The limits of the settings apply too.
+    /// Maximum number of bytes. The store's configured limits apply too.
     pub max_bytes: usize,
 }
 
@@ -324,7 +324,8 @@ impl Scan<'_> {
         Ok(bytes.len() / ENTRY_LEN)
     }
 
-    /// `rest` holds the encoded entries that follow.
+    /// Adds the entry's record to `out`, unless the filter or a limit prevents it. `rest` holds the encoded entries
+    /// that follow.
     #[inline(always)]
     fn process_entry(
         &mut self,
@@ -406,7 +407,7 @@ impl Scan<'_> {
         }
         if !entry.is_filler() {
             // The log has no intact record for this entry. If another replica may still supply a copy,
-            // `report_missing_record` fails, and so the consumer does not skip the message.
+            // `report_missing_record` returns an error, so that the consumer does not skip the message.
             self.reader.report_missing_record(entry.physical_offset)?;
             self.found_deleted_record |= entry.physical_offset < self.reader.log.min_offset().get();
         }
@@ -457,7 +458,7 @@ impl Scan<'_> {
         bytes.min(self.max_bytes).saturating_sub(self.bytes)
     }
 
-    /// The first message never exceeds a limit.
+    /// Whether the entry's message would make the answer too large. The first message is always accepted.
     fn would_exceed_limit(&self, entry: &QueueEntry) -> bool {
         let (_, count) = self.limits_for(entry);
         let is_scattered = self.count >= TYPICAL_PULL_COUNT && self.span_count > MAX_SPANS;

@@ -176,7 +176,7 @@ impl Reader {
             .map(QueueOffset)
     }
 
-    /// Store time of the message `offset` of a queue, ms; `None` if it does not exist.
+    /// The store time in ms of the message at `offset` in a queue; `None` if that message does not exist.
     ///
     /// # Errors
     /// When the disk or the archive fails.

@@ -73,7 +73,8 @@ impl Drop for PooledBuffer {
 }
 
 impl BufferPool {
-    /// `fill` returns the number of bytes that it wrote, and those bytes are the result.
+    /// Calls `fill` with a buffer of `len` bytes, and returns the part that it has filled. `fill` returns that part's
+    /// length.
     pub(super) fn fill_buffer<E>(
         self: &Arc<Self>,
         len: usize,

@@ -23,7 +23,7 @@ pub struct QueryResult {
 
 impl Reader {
     /// Finds the newest `max` messages (at most `maxMsgsNumBatch`) of `topic` that have `key` and were stored between
-    /// `begin` and `end`. These are ms since 1970, but the index resolves only seconds. Blocks on disk I/O.
+    /// `begin` and `end`. Both times are in ms since 1970, but the index resolves only seconds. Blocks on disk I/O.
     pub fn query(
         &self,
         topic: &str,

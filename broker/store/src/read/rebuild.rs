@@ -110,8 +110,8 @@ impl Reader {
             .load(Ordering::Acquire)
     }
 
-    /// One entry for each of these offsets. Only implausible entries (unwritten, out of order, or beyond the log's end)
-    /// are checked against the log.
+    /// Reads the queue's entries at `offsets`. Only implausible entries (unwritten, out of order, or beyond the log's
+    /// end) are checked against the log.
     ///
     /// # Errors
     /// As [`Reader::checked_entry`].
@@ -146,8 +146,8 @@ impl Reader {
         offsets.map(checked).collect()
     }
 
-    /// The entry at an offset, corrected if its record disagrees. Filler if the queue has no message there. Waits for
-    /// the disk.
+    /// The entry at an offset, corrected if its record disagrees. Returns a filler if the queue has no message there.
+    /// Waits for the disk.
     ///
     /// # Errors
     /// When the disk fails, or the right entry is not known yet.
@@ -190,7 +190,7 @@ impl Reader {
         Ok(self.records(&[extent])?.pop().flatten().filter(is_expected))
     }
 
-    /// Whether the entry of a timed or delayed message may have this due time.
+    /// Whether `due_ms` is a valid due time for the queue entry of `record`, a timed or delayed message.
     #[must_use]
     #[doc(hidden)]
     pub fn may_be_due_at(&self, record: &[u8], due_ms: i64) -> bool {
@@ -232,8 +232,8 @@ impl Reader {
         Ok(head.is_ok_and(|head| claimed_len(&head.bytes, at) == Some(entry.size as usize)))
     }
 
-    /// The intact record that an entry points to. A read error gives `None`; the scan of the log then lists the range
-    /// as damaged.
+    /// The intact record that an entry points to. A read error gives `None`. The rebuild that follows scans the log,
+    /// and lists the unreadable range as damaged.
     fn intact_record_of(&self, entry: &QueueEntry) -> Option<Bytes> {
         entry.physical_end()?;
         self.record_at(entry.physical_offset, Blocking::Allowed)
@@ -345,7 +345,7 @@ impl Reader {
         (corrected == *entry).then_some(Anchor { offset, physical })
     }
 
-    /// The last valid entry among these offsets, or else the start of the log.
+    /// The last valid entry among these offsets. If none is valid, the anchor is the start of the log.
     fn last_anchor(&self, queue: &ConsumeQueue, offsets: Range<i64>) -> Result<Anchor, StoreError> {
         for last in offsets.clone().rev().step_by(ENTRIES_PER_READ) {
             let block = offsets.start.max(last + 1 - ENTRIES_PER_READ as i64)..last + 1;
@@ -363,7 +363,8 @@ impl Reader {
         })
     }
 
-    /// The first valid entry among these offsets of one file, or else the end of the queue's last record.
+    /// The first valid entry among these offsets, which must lie in one file. If none is valid, the anchor is the end
+    /// of the queue's last record.
     fn first_anchor(
         &self,
         queue: &ConsumeQueue,

@@ -72,7 +72,8 @@ fn is_intact(bytes: &[u8], at: i64) -> bool {
 }
 
 impl Reader {
-    /// Returns the bytes of the log from `at` on: all that are in memory, otherwise up to `len` from the file.
+    /// Returns bytes of the log from `at` on. If `at` is hot, the span has all the mapped bytes that follow. Otherwise
+    /// up to `len` bytes are read from the file.
     pub(super) fn span_at(
         &self,
         at: i64,
@@ -154,8 +155,8 @@ impl Reader {
             // Verify the checksum where it is cheap compared with the other work: if the record comes from a file, or
             // if the store is replicated (`readers_wait_for_repair` is set only then).
             None => !hot || self.damage.readers_wait_for_repair(),
-            // Try a record that awaits repair: a read error may have been transient, or the page cache may still have
-            // intact bytes.
+            // The record awaits repair. Read and verify it anyway: a read error may have been transient, or the page
+            // cache may still have intact bytes.
             Some(DamageState::Waiting) => true,
             Some(_) => return Ok(None),
         };
@@ -209,7 +210,7 @@ impl Reader {
         let Some(len) = claimed_len(&span.bytes, at) else {
             return Ok(None);
         };
-        // The length may come from a damaged header, so it must be limited.
+        // The length may come from a damaged header, so check that the record fits into its file before reading it.
         if len as i64 > self.log.next_file_start(PhysicalOffset(at)).get() - at {
             return Ok(None);
         }

@@ -30,7 +30,8 @@ pub(crate) struct LastRun {
 }
 
 impl LastRun {
-    /// Whether records that readers have seen may be gone. A restored store looks like one that has crashed.
+    /// Whether records that readers have seen may be gone. This includes a store that was restored from a backup, whose
+    /// stop is read as `Crash`.
     pub(crate) fn may_have_lost_end(self) -> bool {
         match self.stop {
             StopKind::Clean | StopKind::Kill => false,
@@ -59,7 +60,7 @@ impl LastRun {
         };
         let (flush, boot) = line.lines().next()?.split_once('\t')?;
         let stop = match boot {
-            // Only Linux has boot ids.
+            // The last run had no boot id, which only Linux provides. So the kind of crash is unknown.
             "" => StopKind::Crash,
             _ if boot == current_boot => StopKind::Kill,
             _ => StopKind::PowerCut,

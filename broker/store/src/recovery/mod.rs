@@ -7,12 +7,12 @@
 //! # Where the scan starts
 //!
 //! The checkpoint file states an offset up to which log and queues are on disk. Normally the scan starts 64 MiB before
-//! that offset. This margin alone never takes the scan further back than the last three log files. If mini-MQ has not
-//! written the checkpoint, or if damage is known, the scan reads at least those three files.
+//! that offset. The margin is shortened if it would reach back beyond the last three log files. If the checkpoint was
+//! not written by mini-MQ, or if damage is known, the scan reads at least those three files.
 //!
 //! # The durable offset
 //!
-//! This is how far the log is believed to have reached the disk. It is the largest of:
+//! The log is believed to be on disk up to this offset. It is the largest of:
 //!
 //! * The checkpoint's flushed offset, which is written after the sync.
 //! * The end of the last record with a queue entry. With `SYNC_FLUSH`, only flushed records get entries. With
@@ -32,8 +32,8 @@
 //! * A *stale* record, left behind when a RocketMQ broker truncated the log without erasing it. It looks intact, but it
 //!   is older than the preceding record *and* its queue offset is already used.
 //!
-//! A range in which no record was found is listed in the file `damaged`. Later scans skip it even if it has become
-//! readable, because its records' queue offsets may have been given to other messages since.
+//! A damaged range in which no record could be identified is listed in the file `damaged`. Later scans skip it even if
+//! it has become readable, because its records' queue offsets may have been given to other messages since.
 
 pub(crate) mod last_run;
 pub(crate) mod scan;
@@ -87,11 +87,12 @@ impl RecoveryProgress {
 /// agree with the log, in this order:
 ///
 /// 1. `load` reads it from disk.
-/// 2. `needed_from` says where it begins to lack records, and `rewind` moves it back to there, or further after a
-///    crash.
+/// 2. `needed_from` returns the log offset of the first record that the data lacks. `rewind` moves the data back to
+///    that offset, or further back after a crash.
 /// 3. The log is scanned. `see` observes each intact record, and `accept` adds those from the rewound offset on, unless
 ///    `is_deleted` excludes them.
-/// 4. On a replicated store, `undo_deletions` is called. Then `truncate` removes the entries beyond the log's end.
+/// 4. On a replicated store, `undo_deletions` undoes the topic deletions whose records the log has lost. Then
+///    `truncate` removes the entries beyond the log's end.
 /// 5. `next_offsets` gives the queue offsets with which appends continue.
 ///
 /// If deletions were undone, or the queues still lack records, the scan is repeated over the whole log.

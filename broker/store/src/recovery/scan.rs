@@ -81,7 +81,7 @@ pub(crate) struct Scan<'a> {
     /// The log ends here at the latest, even if valid records follow. `i64::MAX`, unless a slave truncates its log to
     /// match its master's.
     pub(crate) max_end: i64,
-    /// Called before queue entries are written again for records from an offset on.
+    /// Called with `dispatch_from`, before the queue entries of the records from that offset on are written again.
     pub(crate) before_rewind: &'a dyn Fn(i64) -> Result<(), StoreError>,
 }
 
@@ -258,8 +258,8 @@ impl Scan<'_> {
             .flushed_offset?
             .min(self.checkpoint.dispatched_offset?);
         let from = on_disk.min(needed_from).min(self.max_end) - RECHECKED_BYTES;
-        // Give up if nothing would be saved, or if earlier scans have found damage: only scanning tells whether it is
-        // still there.
+        // Give up if the scan would not get shorter. Also give up if earlier scans have found damage, because only a
+        // scan shows whether that damage is still there.
         if from <= first_file_start || !self.known_damage.is_empty() {
             return None;
         }
@@ -269,8 +269,9 @@ impl Scan<'_> {
         self.store_timestamp_at(at).map(|_| at)
     }
 
-    /// The start of the first file to scan. That is the earliest of these: the last `TAIL_FILES_TO_SCAN` used files,
-    /// the file with `needed_from` or with `max_end`, and, after a crash, the file that the checkpoint points to.
+    /// The start of the first file to scan. The scan must include the last `TAIL_FILES_TO_SCAN` used files, and the
+    /// file that contains `needed_from` or `max_end`, whichever is lower. After a crash it must also include the file
+    /// that the checkpoint points to.
     fn first_file_to_scan(&self, needed_from: i64) -> i64 {
         // Files that were created in advance and are still empty do not count.
         let used = |file: &Arc<LogFile>| self.store_timestamp_at(file.base).is_some();

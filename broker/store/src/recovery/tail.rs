@@ -27,7 +27,7 @@ pub(crate) enum TornWrites {
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TailRule {
-    /// The crash has lost nothing below this offset. A log that ends earlier has lost data for another reason.
+    /// The crash cannot have lost anything below this offset. A log that ends earlier has lost data for another reason.
     pub(crate) safe_offset: i64,
     pub(crate) torn: TornWrites,
 }

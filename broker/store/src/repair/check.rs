@@ -1,6 +1,6 @@
 //! Finds and repairs damage in the commit log of an open store. Recovery checks only the last files, and a disk can
-//! lose data at any time. For each part in the `DamageList`, the broker fetches intact bytes from another member of its
-//! set and calls `repair`, or else `give_up`.
+//! lose data at any time. The `DamageList` holds the damaged ranges, called *parts*. For each part, the broker fetches
+//! intact bytes from another member of its set and calls `repair`. If it gets none, it calls `give_up`.
 //!
 //! What these two functions do depends on when the part was found:
 //!
@@ -8,8 +8,8 @@
 //!   up, it becomes `Skipped`, and is tried again after a restart.
 //! - By recovery (`Unrepaired`). The queues were built without it, so a repair takes effect only when the store is
 //!   reopened. If given up, it becomes `GivenUp`, which is final.
-//! - By recovery at the end of the log, which was truncated (`LostEnd`). If given up, it is removed from the list, and
-//!   a file is created for the health check to report.
+//! - By recovery, which truncated the log there (`LostEnd`). If given up, it is removed from the list, and a file is
+//!   created in `cut/` for the health check to report.
 
 use std::ops::Range;
 use std::path::Path;
@@ -83,7 +83,7 @@ pub fn check_reports(store: &Store) -> Result<(), StoreError> {
         let from = checked_to.max(at - at % store.log().file_size());
         checked_to = check_log(store, from..at + 1, ReadFrom::Cache, &mut |_| Ok(()))?;
     }
-    // A reader may have cached a block that it read just before a repair.
+    // A reader may have read a block just before a repair, and cached its damaged bytes afterwards.
     store.reader().invalidate_block_cache();
     Ok(())
 }

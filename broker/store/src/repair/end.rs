@@ -4,7 +4,7 @@ use crate::config::StoreRole;
 use crate::error::StoreError;
 use crate::store::Store;
 
-/// An end of the log that recovery has found, but after which acknowledged records may be missing. Recovery cannot be
+/// The end of the log as recovery has found it, when acknowledged records may be missing after it. Recovery cannot be
 /// sure, because damage of the last records can look like an incomplete write, or leave no trace at all. Another member
 /// may still have those records.
 #[derive(Clone, Copy, Debug)]
@@ -16,8 +16,8 @@ pub struct DoubtfulEnd {
 }
 
 impl DoubtfulEnd {
-    /// Returns the end that recovery has found, if records may be missing after it. `None` also if the store is already
-    /// known to lack messages.
+    /// Returns the end that recovery has found, if records may be missing after it. Returns `None` if the store is
+    /// already known to lack messages.
     #[must_use]
     pub fn of(store: &Store, role: StoreRole) -> Option<Self> {
         let log_store = store.log_store();
@@ -31,7 +31,8 @@ impl DoubtfulEnd {
         // recorded.
         let is_known_incomplete = !epochs.intact || damage.lost_end().is_some();
         let may_have_lost_records = match &report.cut {
-            // A truncation may be a loss, unless replication requested it.
+            // Recovery has truncated the log. That may have lost records, unless the truncation was scheduled to match
+            // a master's log.
             Some(_) => epochs.cut.is_none(),
             // Nothing was truncated, but an unclean shutdown may have lost records without a trace. That matters only
             // on a master: a slave fetches missing records from its master anyway.

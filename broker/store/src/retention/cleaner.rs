@@ -33,7 +33,7 @@ const MAX_FILES_PER_ROUND: usize = 10;
 const MANUAL_ROUNDS: u32 = 20;
 const FIRST_ROUND_DELAY: Duration = Duration::from_secs(60);
 const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// Short, so that messages are soon accepted again when there is space.
+/// The interval while a disk is too full. It is short, so that messages are accepted again soon after space is freed.
 const FULL_DISK_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -171,7 +171,7 @@ impl Cleaner {
         }
     }
 
-    /// Whether only [`Cleaner::keep_from`] has prevented the deletion of a file.
+    /// Whether a file that retention would have deleted is kept only because of [`Cleaner::keep_from`].
     #[must_use]
     pub fn is_held_back(&self) -> bool {
         self.is_held_back.load(Ordering::Acquire)
@@ -286,7 +286,8 @@ impl Cleaner {
         }
     }
 
-    /// By how many bytes the log can grow until messages are refused, or deleted before they expire.
+    /// How many more bytes the log's disk can take before messages are refused, or before unexpired messages are
+    /// deleted.
     pub(crate) fn room_below_watermark(&self) -> Option<u64> {
         let settings = self.settings();
         let limit = if settings.may_delete_early {
@@ -297,7 +298,7 @@ impl Cleaner {
         Some(bytes_below(self.log_space()?, limit))
     }
 
-    /// If the log spans several disks, returns the space of the emptiest.
+    /// The space of the log's disk. If the log spans several disks, returns the space of the emptiest one.
     fn log_space(&self) -> Option<Space> {
         self.log_folders
             .iter()
@@ -313,8 +314,9 @@ impl Cleaner {
             .ok()
     }
 
-    /// How many log files have to be deleted, whatever their age. This is computed in advance, not measured after each
-    /// deletion, because the space of a deleted file is free only when its last reader has finished.
+    /// How many log files have to be deleted, whatever their age, to bring the disks back to the threshold for early
+    /// deletion. This is computed in advance, not measured after each deletion, because the space of a deleted file is
+    /// free only when its last reader has finished.
     fn files_above_limit(&self) -> usize {
         let settings = self.settings();
         if !settings.may_delete_early {
@@ -412,7 +414,7 @@ impl Cleaner {
         deleted
     }
 
-    /// False if the file's age is unknown.
+    /// Whether the log file that starts at `file` is older than the retention time. False if its age is unknown.
     fn is_expired(&self, file: PhysicalOffset) -> bool {
         // A negative age means that the file was written under a wrong clock. A file is at least as old as the files
         // after it, so take the age of the first file from here on whose age is not negative.

@@ -37,7 +37,7 @@ pub(super) struct Layout {
     pub(super) log: Arc<Vec<Arc<LogFile>>>,
     /// Files that are too short: path, length, expected length.
     pub(super) short_files: Vec<(PathBuf, u64, u64)>,
-    /// By topic and queue id, as is `ext`.
+    /// The files of each queue, by topic and queue id. `ext` has their extension files.
     pub(super) queues: BTreeMap<(String, i32), Files>,
     pub(super) ext: BTreeMap<(String, i32), Files>,
     pub(super) index: Vec<PathBuf>,

@@ -20,7 +20,7 @@ pub(super) struct IndexCheck {
     files: VecDeque<PathBuf>,
     /// The (slot count, entry count) of an index file. If they are unknown, the index is not checked.
     sizes: Option<(u32, u32)>,
-    /// The slots are up to date only after a clean shutdown.
+    /// Whether the hash slots are checked. They are up to date only after a clean shutdown.
     check_slots: bool,
     log_min: i64,
     current: Option<IndexEntries>,

@@ -57,8 +57,8 @@ pub struct ReaderOptions {
     pub commit_log_folders: Vec<PathBuf>,
     /// Known sizes. Those that are `None` are determined from the files.
     pub sizes: StoreSizes,
-    /// The broker's `messageDelayLevel`. Used only to show a delayed message's expected delivery time in a finding. An
-    /// entry that was written with other delay levels is not reported.
+    /// The broker's `messageDelayLevel`. Used only to show a delayed message's expected delivery time in a finding. A
+    /// queue entry causes no finding just because it was written with other delay levels.
     pub message_delay_level: String,
     /// Maximum number of findings that are kept. All are counted.
     pub most_findings: usize,
@@ -208,8 +208,8 @@ impl StoreReader {
             findings: Findings::new(self.max_findings),
             stopped: false,
         };
-        // After a crash, recovery rewrites queues and index from the checkpoint on, so findings there are harmless.
-        // That does not hold if the checkpoint points into a missing file, which no crash explains.
+        // After a crash, recovery rewrites queues and index from the checkpoint on, so findings in that part of the log
+        // are harmless. That does not hold if the checkpoint points into a missing file, which no crash explains.
         let files_end = self.layout.log.last().map_or(0, |file| file.end());
         let has_all_files = self
             .checkpoint
@@ -321,7 +321,8 @@ impl StoreReader {
                 }
                 None => Vec::new(),
             },
-            // Report all damage, even after the offset at which recovery would truncate the log.
+            // Assume no torn tail, so that all damage is reported, even beyond the offset at which a broker's recovery
+            // would truncate the log.
             tail: TailRule::UNKNOWN,
             before_rewind: &|_| Ok(()),
         };

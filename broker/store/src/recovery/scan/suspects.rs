@@ -9,7 +9,8 @@
 //! 4. At the next intact record, `confirm_holes` turns all suspects into holes. If none comes, the log ends at the
 //!    first suspect.
 //!
-//! After the scan, `has_data_after` and `end_of_complete_records` find out what the truncation will discard.
+//! After the scan, `has_data_after` and `end_of_complete_records` find out what data will be discarded when the log is
+//! truncated at its end.
 
 use std::ops::Range;
 
@@ -86,8 +87,8 @@ impl Pass<'_, '_> {
             // written.
             TornWrites::ZerosFrom(start) => at >= start && self.has_sector_of_zeros(suspect)?,
         };
-        // Earlier suspects have no intact record after them. If there are any, the log ends at the first of them, and
-        // the crash does not explain that end.
+        // If earlier suspects are still unconfirmed, the log ends at the first of them and not here. The crash does not
+        // explain that earlier damage, so it is no torn tail.
         self.found_torn_tail = is_torn && self.suspects.is_empty();
         Ok(is_torn)
     }
@@ -129,8 +130,9 @@ impl Pass<'_, '_> {
             self.derived.see_damaged(&record);
         }
         let Range { start, end } = suspect.range.log_range();
-        // If the record's length fields do not add up (`bytes` is empty), its size may be wrong and yet lead to a later
-        // record, past intact ones. In the durable part of the log, search for the next record instead.
+        // If the record's length fields do not add up (`bytes` is empty), its size may be wrong. A wrong size could
+        // point to the start of a much later record, and the scan would skip intact records. So in the durable part of
+        // the log, search for the next record instead.
         let is_size_doubtful = suspect.bytes.is_empty() && start < self.durable;
         if is_size_doubtful || !self.is_plausible_record_start(end, start)? {
             return self.resync(suspect);
@@ -181,8 +183,10 @@ impl Pass<'_, '_> {
         }
         let (queues, last_stored) = (&self.queues, self.last_store_timestamp);
         let is_current = |record: &RecordRef<'_>| !is_stale(record, queues, last_stored);
-        // Known damage begins at the boundary of a real record, so a chain that ends exactly there is real too. That is
-        // the only proof for the records between two damaged ranges if their queues are lost.
+        // The search finds *chains* of adjacent records, but a chain may be an imitation inside a message body. A chain
+        // is real if a queue entry points into it, or if it ends exactly where known damage begins, since known damage
+        // begins at a real record boundary. Only this second test can prove the records between two damaged ranges if
+        // their queues are lost.
         let is_real = |chain: Range<PhysicalOffset>| {
             let mut known_damage = self.scan.known_damage.iter();
             Ok(known_damage.any(|part| part.range.from == chain.end)
