@@ -15,7 +15,7 @@ pub const SCHEDULE_TOPIC: &str = "SCHEDULE_TOPIC_XXXX";
 pub struct DelayLevels(delay_level::DelayLevels);
 
 impl DelayLevels {
-    /// Reads `1s 5s 10s ... 2h`.
+    /// Parses a list of delays such as `1s 5s 10m 2h`.
     ///
     /// # Errors
     /// Returns the first item that is not a number followed by `s`, `m`, `h` or `d`.

@@ -21,7 +21,7 @@ pub(crate) struct DispatchProperties<'a> {
 }
 
 impl<'a> DispatchProperties<'a> {
-    /// If a name occurs twice, the last value counts.
+    /// If a property occurs twice, the last value counts.
     pub(crate) fn extract_from(&mut self, properties: &'a [u8]) {
         for (name, value) in Properties::from_bytes(properties).iter_bytes() {
             match name {
@@ -47,7 +47,7 @@ pub struct DispatchRecord<'a> {
     pub tags_code: i64,
     /// When the broker stored it, ms.
     pub store_timestamp: i64,
-    /// The record's offset in its consume queue; 0 for prepared and rolled-back transactional records, which have no
+    /// The record's offset in its consume queue; 0 for half (*prepared*) messages and rolled-back ones, which have no
     /// entry.
     pub queue_offset: QueueOffset,
     /// Value of `KEYS`: index keys separated by single spaces; empty if there is none.

@@ -1,13 +1,13 @@
 //! The file `epochs` in the store's root folder: which masters wrote which parts of the log, and the rest of the
 //! store's replication state. A store that was never replicated has no such file; RocketMQ ignores it.
 //!
-//! An *epoch* begins whenever a master starts or is elected. It has a number and a random nonce (`mark`), which
+//! An *epoch* begins whenever a master starts or is elected. It has a number and a random `mark`. The mark
 //! distinguishes the epochs of two brokers that used the same number. Comparing the epochs of two logs shows up to
 //! where the logs are equal ([`common_point`]).
 //!
 //! Epoch numbers are grouped into *generations* of `EPOCHS_PER_GENERATION`. A *promotion* (an operator makes a slave
-//! master) starts a new generation, whose number is the promotion's time in ms. A restart of a master adds only 1, so
-//! the old master's epochs never catch up with those of the promoted slave.
+//! master) starts a new generation, and the generation's number is the promotion's time in ms. A restart of a master
+//! adds only 1 to the epoch number, so the old master's epochs never catch up with those of the promoted slave.
 //!
 //! The file is text, and always replaced as a whole. The fields of a line are separated by tabs:
 //!
@@ -98,7 +98,8 @@ pub struct EpochsContent {
     /// The next startup truncates the log at this offset: see [`crate::LogStore::cut`].
     pub cut: Option<PhysicalOffset>,
     /// The high watermark: consumers have read the log at most up to this offset, because the slaves lacked the rest.
-    /// It is saved because recovery adds the later messages to the consume queues too.
+    /// Recovery adds the later messages to the consume queues too, so the queues no longer show this offset, and it has
+    /// to be saved.
     pub shown: Option<PhysicalOffset>,
     boot_id: String,
 }
@@ -156,8 +157,8 @@ impl EpochsContent {
     }
 
     /// Records the high watermark `shown`, up to which consumers may have read, after recovery has filled the queues up
-    /// to the log's `end`. If a lower value is already recorded, that value stays. A value that reaches `end` hides
-    /// nothing, and is cleared.
+    /// to the log's `end`. If a lower value is already recorded, that value stays. A value at or beyond `end` is
+    /// cleared, because consumers may then have read the whole log.
     pub fn note_shown(&mut self, shown: PhysicalOffset, end: PhysicalOffset) {
         let shown = self.shown.map_or(shown, |before| before.min(shown));
         self.shown = Some(shown).filter(|shown| *shown < end);
@@ -283,7 +284,7 @@ fn random() -> u64 {
 pub(crate) struct Epochs {
     disk: Arc<dyn Disk>,
     path: PathBuf,
-    /// The `boot` line of this start.
+    /// The value that this run of the store writes in the file's `boot` line.
     boot_id: String,
     content: Mutex<Option<EpochsContent>>,
     /// Serializes updates. It is separate from `content`, so that readers never wait for the disk: a slow disk would
@@ -395,8 +396,8 @@ impl Epochs {
 /// The offset up to which two logs are equal, found by comparing their epochs. Each log is given by its epochs and its
 /// end.
 ///
-/// The logs are equal up to the newest epoch that both have. Within that epoch, they are equal as far as both logs have
-/// it. `None` if they have no common epoch.
+/// The logs are equal up to the start of the newest epoch that both have. Within that epoch, they are equal as far as
+/// both logs have it. `None` if they have no common epoch.
 #[must_use]
 pub fn common_point(
     (ours, our_end): (&[Epoch], PhysicalOffset),
@@ -412,8 +413,8 @@ pub fn common_point(
     })
 }
 
-/// How many bytes of whole records are equal at the start of two parts of logs. Both parts must start at the same
-/// record.
+/// Compares two pieces of logs that start at the same record. Returns how many leading bytes are equal, counting only
+/// whole records.
 #[must_use]
 pub fn common_len(ours: &[u8], theirs: &[u8]) -> usize {
     let same = ours.iter().zip(theirs).take_while(|(a, b)| a == b).count();

@@ -69,7 +69,8 @@ pub enum StoreError {
 }
 
 impl StoreError {
-    /// The error for a store whose consume queues refer to messages, while this commit-log folder is empty.
+    /// The error for a store whose consume queues refer to messages although `folder`, the folder of the commit log,
+    /// has no log file.
     #[doc(hidden)]
     #[must_use]
     pub fn missing_log(folder: &Path) -> Self {
@@ -150,8 +151,9 @@ pub enum AppendError {
     Closed,
 }
 
-/// Why a slave did not append data of its master's log. Invalid data leaves the local log unchanged. But valid data is
-/// appended file by file, so if a later file is refused, the part for the earlier files stays in the log.
+/// Why a slave did not append data of its master's log. Invalid data leaves the local log unchanged. But valid data
+/// that spans several log files is appended file by file. If the store refuses a later part, the earlier parts stay in
+/// the log.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReplicaError {
     /// The data does not begin where the local log ends.
@@ -172,7 +174,7 @@ pub enum ReplicaError {
         size: usize,
         reason: String,
     },
-    /// There is no record, or one that states another offset.
+    /// There is no record at this offset, or the record's header states another offset.
     #[error("no record at offset {at}: {reason}")]
     NoRecord { at: PhysicalOffset, reason: String },
     /// The files of the master's log have another length.

@@ -1,13 +1,15 @@
 //! Syncs the commit log to disk (`CommitLog` of RocketMQ 4.9.8): periodically in the background, or for senders that
 //! wait. One sync serves many senders.
 //!
-//! *Failures.* A failed sync is never repeated, because the kernel may have marked the lost pages as clean. All waiting
-//! senders get the error, the store refuses messages until it is restarted, and the flushed offset does not advance.
+//! *Failures.* A failed sync is never repeated, because the kernel may have marked the lost pages as clean, and would
+//! not write them again. All waiting senders get the error, the store refuses messages until it is restarted, and the
+//! flushed offset does not advance.
 //!
 //! *Group commit.* Senders that get their answers together tend to send again together. If the next sync started with
 //! the first of them, the others would just miss it and wait for two syncs. So after answering N senders, the flush
-//! thread waits until N are waiting again, but for at most half the duration of a sync. It does not wait for a lone
-//! sender, or if a group has already formed during the sync, as under a steady stream of independent senders.
+//! thread waits until N are waiting again, but for at most half the duration of a sync. It does not wait if N is 1. Nor
+//! does it wait if half of N senders have already arrived during the sync, as happens with a steady stream of
+//! independent senders.
 //!
 //! *Time limits.* Another thread answers senders whose time limit is over, so they get an answer even if the sync
 //! hangs. A third thread writes the checkpoint, so that no sender waits for that file's sync.
@@ -122,7 +124,8 @@ impl Settings {
         self.interval - (sync_time + self.interval / 10).min(self.interval / 2)
     }
 
-    /// Whether to flush although no sender waits: there are enough bytes, or the next check would be too late.
+    /// Whether to flush although no sender waits: at least `min_bytes` are unflushed, or waiting for the next check
+    /// would exceed `max_flush_delay`.
     fn is_due(&self, unflushed: i64, since_last: Duration) -> bool {
         let can_wait_for_next_check =
             || since_last.saturating_add(self.interval) < self.max_flush_delay;
@@ -130,7 +133,7 @@ impl Settings {
     }
 }
 
-/// Whether the next sync should wait for the `answered` senders of the last one to send again.
+/// Whether the next sync should wait for the senders that were just `answered` to send again.
 fn is_worth_gathering(answered: usize, waiting: usize) -> bool {
     answered > 1 && waiting < answered / 2
 }
@@ -202,7 +205,7 @@ impl Flusher {
             .set_flush_on_append(self.is_sync_flush || !settings.is_periodic_only);
         self.settings_version.fetch_add(1, Ordering::AcqRel);
         self.log.flush_requested().notify();
-        // Under the lock, so that the thread cannot start to sleep with the old settings.
+        // Notify under the lock, so that the deadline thread cannot start to sleep with the old settings.
         let _queue = self.queue.lock();
         self.deadline_wakeup.notify_all();
     }
@@ -296,8 +299,8 @@ impl Flusher {
         })
     }
 
-    /// Flushes, and reports the sync to the monitor that detects a hung disk. The monitor also sees a hung sync of
-    /// another thread, because this flush waits for it.
+    /// Flushes, and reports the sync to the monitor that detects a hung disk. If a sync hangs on another thread, this
+    /// flush waits for that sync, so the monitor notices that too.
     fn flush_monitored(&self) -> FlushStats {
         let bytes = u64::try_from(self.unflushed_bytes()).unwrap_or(0);
         let sync = self.log.syncs.start(time_since_boot(), bytes);
@@ -345,8 +348,8 @@ impl Flusher {
 
     fn sync_range(&self, from: i64, to: i64) -> Result<(), Arc<Refusal>> {
         for file in self.log.files_in(from, to) {
-            // The kernel write-protects each dirty mapped page that it syncs. Remapping the whole range at once is
-            // cheaper.
+            // The kernel write-protects each dirty mapped page that it syncs. It is cheaper to make the whole range
+            // read-only beforehand.
             file.map_for_reading(from, to);
             if let Err(error) = file.sync_range(from, to) {
                 add(&self.log.counters.flush_failures, 1);
@@ -481,8 +484,9 @@ impl Flusher {
                 Some(deadline) => {
                     self.deadline_wakeup.wait_until(&mut queue, deadline);
                 }
-                // Nobody waits. Sleep for one timeout: a sender that arrives meanwhile has a later deadline, so it need
-                // not wake this thread. If nobody waits then either, sleep until the next sender arrives.
+                // No sender waits. Sleep for `syncFlushTimeout`. The deadline of a sender that arrives meanwhile lies
+                // after that sleep, so the sender need not wake this thread. If still no sender waits afterwards, sleep
+                // until the next sender arrives.
                 None => {
                     let timed_out = self
                         .deadline_wakeup

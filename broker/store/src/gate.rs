@@ -17,8 +17,8 @@ pub struct Gate {
     fence: OnceLock<Fence>,
 }
 
-/// Keeps all messages out of the log while a cluster at a second site takes over, even the broker's own copies of
-/// waiting messages. The broker shares its flag `is_up` with the gate, so a change of the flag takes effect at once.
+/// Keeps all messages out of the log while a cluster at a second site takes over. It stops even the broker's own copies
+/// of waiting messages. The broker and the gate share the flag `is_up`, so a change of the flag takes effect at once.
 #[derive(Debug)]
 struct Fence {
     is_up: Arc<AtomicBool>,
@@ -206,8 +206,8 @@ impl Gate {
         })
     }
 
-    /// Whether a record of the journal may be appended. Only a closed or failed store, or a slave, refuses it:
-    /// consumers must be able to commit even while, for example, a full disk stops producers.
+    /// Whether a record of the journal may be appended. Only a closed or failed store, or a slave, refuses it.
+    /// Consumers must be able to commit offsets even while producers are refused, as on a full disk.
     ///
     /// # Errors
     /// [`AppendError::Closed`] or [`AppendError::Refused`].

@@ -62,7 +62,7 @@ pub fn time_out_flush_waiters(store: &Store) {
     store.log_store().time_out_flush_waiters();
 }
 
-/// With `Some`, the store refuses producers with that error, because the disk hangs. `None` admits them again.
+/// Reports that the disk hangs: the store refuses producers with `refusal`. `None` admits them again.
 pub fn set_disk_hung(store: &Store, refusal: Option<Refusal>) {
     store.log_store().gate().set_disk_hung(refusal);
 }
@@ -88,8 +88,8 @@ pub fn append_without_notify(
         .append(author, messages, outcomes, Notify::ByCaller)
 }
 
-/// On a slave, appends a range that is damaged in the master's log, and lists it as damaged before a reader can see it.
-/// The range must lie within one log file.
+/// On a slave, appends a *hole*, a range that is damaged in the master's log, and lists it as damaged before a reader
+/// can see it. The range must lie within one log file.
 ///
 /// # Errors
 /// As [`crate::LogStore::append_records`].
@@ -156,14 +156,14 @@ pub fn free_log_bytes(store: &Store) -> i64 {
     store.log_store().free_log_bytes()
 }
 
-/// The log offset below which a topic's messages are hidden; 0 if none are.
+/// A topic's *low watermark*: the log offset below which its messages are hidden; 0 if none are.
 #[must_use]
 pub fn low_watermark(store: &Store, topic: &str) -> i64 {
     store.queues().low_watermark(topic)
 }
 
-/// Hides a topic's messages below a log offset, until the store is closed. 0 forgets the low watermark of a deleted
-/// topic.
+/// Hides a topic's messages below a log offset, until the store is closed. Pass 0 to remove a deleted topic's low
+/// watermark.
 ///
 /// # Errors
 /// When a queue cannot be read.
@@ -171,8 +171,8 @@ pub fn set_low_watermark(store: &Store, topic: &str, log_offset: i64) -> Result<
     store.queues().set_low_watermark(topic, log_offset)
 }
 
-/// Why the log has no space for a producer's message; `None` if it has. Space can run out below the disk-usage limit,
-/// since a log file is large.
+/// Why the log has no space for a producer's message; `None` if it has. A log file is large, so the next one may not
+/// fit even while the disk is below its usage limit.
 #[must_use]
 pub fn no_space_reason(store: &Store) -> Option<String> {
     Some(store.log_store().appender().no_space_refusal()?.to_string())
@@ -184,8 +184,8 @@ pub fn set_reserved_bytes(store: &Store, bytes: usize) {
     store.log_store().appender().set_reserved_bytes(bytes);
 }
 
-/// Sets whether appends by [`crate::Author::Timer`], which copy delayed messages, may use the reserved space. They may
-/// while they copy messages out of the oldest log file, so that it can be deleted.
+/// Sets whether appends by [`crate::Author::Timer`], which copy delayed messages, may use the reserved space. The
+/// broker allows it while it copies messages out of the oldest log file, so that this file can be deleted.
 pub fn set_timer_may_use_reserve(store: &Store, allowed: bool) {
     store
         .log_store()
@@ -274,7 +274,8 @@ pub fn replace_file(path: &Path, content: &[u8]) -> Result<(), StoreError> {
     crate::small_file::replace_file(&crate::io::RealDisk, path, content)
 }
 
-/// Continues a restore whose log is on disk for `range`. Deletes the files outside of that range.
+/// Continues an interrupted restore, which has already written the log range `range` to disk. Deletes the files outside
+/// of that range.
 pub fn resume_restore(
     root: &Path,
     file_size: i64,
@@ -287,7 +288,7 @@ pub fn sync_restore(restoring: &Restoring) -> Result<(), StoreError> {
     restoring.sync()
 }
 
-/// Reads a range within one file of the unfinished log in `root`.
+/// Reads from the log of an unfinished restore in `root`. The range must lie within one file.
 pub fn read_unfinished_log(
     root: &Path,
     file_size: i64,

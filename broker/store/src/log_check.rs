@@ -49,8 +49,8 @@ pub(crate) fn check_records(
             } => (Some(size), record.as_ref().map(DamagedRecord::of), reason),
             Step::Nothing { reason, .. } => (None, None, reason),
         };
-        // A message body can imitate a record, so the search uses the offsets in the consume queues to recognize real
-        // records.
+        // A message body can imitate a record, so the search for the next record uses the offsets in the consume queues
+        // to recognize real ones.
         let is_in_queues = |range| Ok(!queues.record_starts(&range)?.is_empty());
         let to = match size {
             Some(size) => offset + size as i64,

@@ -1,5 +1,5 @@
 //! The commit log of an open store: opening it, appending, flushing, closing. [`crate::Store`] adds queues, index and
-//! reading. This file also exposes the replication state.
+//! reading. `LogStore` also reads and changes the replication state.
 //!
 //! Closing has these steps: the gate refuses appends, the spare is removed, the log is flushed, the threads end, the
 //! checkpoint is written, the crash marker `abort` is removed, and the lock is released.
@@ -67,8 +67,8 @@ pub struct LogStore {
 }
 
 impl LogStore {
-    /// Recovers and opens the log. `derived` (queues and index) is loaded, gets the records that it lacks, and is
-    /// truncated to the log's end.
+    /// Recovers and opens the log. `derived` stands for the queues and the index. This call loads them, adds the
+    /// records that they lack, and truncates them at the log's end.
     ///
     /// # Errors
     /// Nothing was changed if the store is locked, or if the configuration does not fit the files.
@@ -82,9 +82,9 @@ impl LogStore {
         open::open(config, disk, clock, derived, &mut progress)
     }
 
-    /// Appends messages in order and adds an outcome for each. Never waits for a disk. After [`Appended::Waiting`] the
-    /// remaining messages have no outcome yet: wait with [`LogStore::poll_room`] or [`LogStore::wait_room`], then
-    /// append them again.
+    /// Appends messages in order and adds an outcome for each. Never waits for a disk. [`Appended::Waiting`] means that
+    /// the preallocator has not yet prepared room for the remaining messages, so they have no outcome. Wait with
+    /// [`LogStore::poll_room`] or [`LogStore::wait_room`], then append them again.
     pub fn append_as(
         &self,
         author: Author<'_>,
@@ -171,7 +171,8 @@ impl LogStore {
         }
     }
 
-    /// Returns true if there may be room since the ticket was issued. Otherwise `waker` is woken when there is.
+    /// Returns true if the preallocator may have made room since `ticket` was issued with [`Appended::Waiting`].
+    /// Otherwise `waker` is woken when there may be room.
     pub fn poll_room(&self, ticket: RoomTicket, waker: &Waker) -> bool {
         self.preallocator.changed_since(ticket, waker)
     }
@@ -242,7 +243,8 @@ impl LogStore {
         &self.gate
     }
 
-    /// Waits for a running append, and returns the end of the log. No message can follow while the gate stays shut.
+    /// Waits until an append in progress has finished, and returns the end of the log. No message can follow while the
+    /// gate stays shut.
     #[must_use]
     pub fn settled_end(&self) -> PhysicalOffset {
         self.appender.quiesced_end()
@@ -271,7 +273,7 @@ impl LogStore {
     /// When it cannot be written; then nothing has changed.
     pub fn update_epochs(&self, change: impl FnOnce(&mut EpochsContent)) -> Result<(), StoreError> {
         if self.epochs.content().is_none() {
-            // Write a checkpoint first: without one, the next startup would assume that another broker used the store,
+            // Write a checkpoint first: without one, the next startup would assume that RocketMQ has used the store,
             // and ignore the epochs.
             self.checkpoint.write()?;
             // The store is replicated from now on, so readers wait for the repair of a damaged record instead of
@@ -326,8 +328,8 @@ impl LogStore {
         self.epochs().ok_or(StoreError::Closed)
     }
 
-    /// Clears the persisted high watermark (`shown`). Called when consumers may see everything in the queues, so that
-    /// the next startup hides nothing.
+    /// Clears the saved high watermark (`shown`), above which a startup hides messages from consumers. Called once
+    /// consumers may see everything in the queues.
     ///
     /// # Errors
     /// When the file `epochs` cannot be written.
@@ -439,8 +441,8 @@ impl LogStore {
         counts
     }
 
-    /// Resets the queues of a topic to 0. Returns the end of the log at that moment: later messages have the new
-    /// offsets.
+    /// Makes the offsets of a topic's queues start at 0 again. Returns the end of the log at that moment: the messages
+    /// after it have the new offsets.
     pub fn forget_topic(&self, topic: &str) -> PhysicalOffset {
         self.appender.with_queues(|queues| {
             queues.forget_topic(topic);

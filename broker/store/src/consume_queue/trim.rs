@@ -1,5 +1,5 @@
-//! Moves the end of a consume queue in recovery (`ConsumeQueue` of RocketMQ 4.9.8), and its start after retention has
-//! deleted log files.
+//! Moves the two ends of a consume queue (`ConsumeQueue` of RocketMQ 4.9.8). Recovery corrects the end. The start
+//! advances after retention has deleted log files.
 //!
 //! After a crash, a queue may lack entries for the log's last records, or have entries for records that the log has
 //! lost. Recovery corrects both:
@@ -12,7 +12,7 @@
 //! 4. [`ConsumeQueue::truncate`] removes entries of records that the log no longer has, and erases old bytes after the
 //!    end, which a later recovery would take for entries.
 //!
-//! A store may have far more queues than open files, so a step opens no file if the entries in memory are enough.
+//! A store may have far more queues than open files, so these steps open no file if the entries in memory are enough.
 
 use std::ops::Range;
 use std::sync::atomic::Ordering;
@@ -68,8 +68,8 @@ impl ConsumeQueue {
         Ok(())
     }
 
-    /// Makes the queue continue at the queue offset `next`. The entries before it give the end of the last record and
-    /// of the extension units.
+    /// Makes the queue continue at the queue offset `next`. Reads the entries before `next` to find where the queue's
+    /// last record ends in the log, and where the next extension unit belongs.
     pub(super) fn resume_at(&self, writer: &mut Writer, next: i64) -> Result<(), StoreError> {
         let physical_end = self
             .last_message(next)?
@@ -105,7 +105,7 @@ impl ConsumeQueue {
         predicate: impl Fn(&QueueEntry) -> bool,
     ) -> Result<Option<QueueEntry>, StoreError> {
         let per_file = self.entries_per_file();
-        // `lowest` is the first entry of the previous file, counted from the file with entry `before - 1`.
+        // Search back to the first entry of the file before the one that holds entry `before - 1`.
         let lowest =
             (before - 1 - (before - 1).rem_euclid(per_file) - per_file).max(self.stored_min());
         let mut bytes = Vec::new();
@@ -220,8 +220,9 @@ impl ConsumeQueue {
         Ok(low)
     }
 
-    /// Finishes the search of `first_at_or_after` in `remaining` with one read. `None` unless these entries and their
-    /// neighbours below `end` lie in one file, and are all messages in log order.
+    /// Finishes the search of `first_at_or_after` in `remaining` with one read. It also reads the entry on each side of
+    /// `remaining`, but none from `end` on. Returns `None` unless all these entries lie in one file and are messages in
+    /// log order.
     fn search_page(
         &self,
         physical_offset: i64,
@@ -284,8 +285,8 @@ impl ConsumeQueue {
     }
 
     /// Removes the entries of records that end after `physical_offset`, the new end of the log, and erases any stale
-    /// bytes after the queue's new end. Returns whether the files need a sync, because this call or a crashed run may
-    /// have erased bytes.
+    /// bytes after the queue's new end. Returns whether the files need a sync. They do if this call has erased bytes,
+    /// or if the last run crashed and may have left such an erasure unsynced.
     pub(super) fn truncate(&self, physical_offset: i64) -> Result<bool, StoreError> {
         let mut writer = self.writer.lock();
         let keeps_all = writer.ends_by(physical_offset);
@@ -294,8 +295,8 @@ impl ConsumeQueue {
             return Ok(false);
         }
         let max = self.max_offset();
-        // Entries that were dispatched again can wait for the next flush, unless the files hold stale bytes or entries
-        // that must be removed.
+        // Entries that were dispatched again can wait for the next flush, unless something must be removed from the
+        // files.
         let on_disk = writer.on_disk;
         if !keeps_all
             || on_disk.dirty
@@ -406,7 +407,7 @@ impl ConsumeQueue {
     /// files.
     pub(crate) fn clean(&self, log_min: i64) -> Result<usize, StoreError> {
         self.raise_min(log_min)?;
-        // Locked so that the queue does not create new files with the same names.
+        // Hold the lock, so that the queue cannot create a file with the name of one that is being deleted.
         let _writer = self.writer.lock();
         let min = self.stored_min();
         let starts = self.files.list()?;

@@ -64,7 +64,7 @@ impl QueueUsage {
         }
     }
 
-    /// Takes the mean sizes from a sample of the queue's files.
+    /// Improves the estimates with record sizes sampled from the queue's files.
     pub fn refine(&mut self, queue: &ConsumeQueue) -> Result<(), ReadError> {
         let min = queue.min_offset();
         self.bytes = sampled_bytes(queue, min..queue.max_offset())?;

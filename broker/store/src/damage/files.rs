@@ -1,5 +1,5 @@
-//! Persists the list of damaged commit-log ranges in two text files, which RocketMQ ignores. Each has one line per
-//! range, with tab-separated fields, and a checksum line (`sum`).
+//! Persists the list of damaged commit-log ranges in two text files, which RocketMQ ignores. Each file has one line of
+//! tab-separated fields per range, and a line `sum` with the file's checksum.
 //!
 //! - `damaged` lists the ranges that the consume queues omit. Fields: first offset, end offset, topic, queue id, queue
 //!   offset (each of the last three `-` if unknown), reason.
@@ -46,7 +46,7 @@ impl DamageFiles {
         let read_error =
             |name, reason| StoreError::io(root.join(name), "read", io::Error::other(reason));
         match (damaged_sum, unrepaired_sum) {
-            // A wrong offset would hide intact records.
+            // Refuse the file, because a wrong offset in it would make readers skip intact records.
             (ChecksumStatus::Mismatch, _) => Err(read_error(DAMAGED, WRONG_CHECKSUM)),
             (_, ChecksumStatus::Mismatch) => Err(read_error(UNREPAIRED, WRONG_CHECKSUM)),
             // `damaged` says that ranges are waiting, but `unrepaired` is missing or truncated. Continuing would give
@@ -61,7 +61,7 @@ impl DamageFiles {
         }
     }
 
-    /// `old` is the current content of the files.
+    /// `old` is what the files contain now.
     pub(super) fn write(&self, disk: &dyn Disk, root: &Path, old: &Self) -> Result<(), StoreError> {
         let write = |name: &str, lines: String| {
             replace_file(disk, &root.join(name), with_checksum(&lines).as_bytes())

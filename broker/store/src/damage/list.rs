@@ -33,7 +33,7 @@ pub enum DamageState {
     /// repair needs the store to be reopened. Until then the broker must not become master: new messages would take the
     /// queue offsets of the missing ones.
     Unrepaired,
-    /// As `Unrepaired`, for the end of the log, which recovery has truncated.
+    /// The end of the log, which recovery has truncated. It waits for a copy as an `Unrepaired` part does.
     LostEnd,
     /// Accepted as lost. The queues omit the part permanently.
     GivenUp,
@@ -91,12 +91,12 @@ pub struct DamageList {
     /// What the files on disk contain. Locked while they are written.
     stored: Mutex<DamageFiles>,
     /// Log offsets at which readers have found no intact record. The fault may lie in the reader's queue entry instead,
-    /// so a report becomes a part only after a check of the log.
+    /// so damage is listed only after a check of the log has confirmed it.
     reports: Mutex<BTreeSet<i64>>,
     readers_wait: AtomicBool,
 }
 
-// The `dyn Disk` field keeps this auto trait from being derived, but users of the crate may rely on it.
+// The compiler does not implement this auto trait, because of the `dyn Disk` field. Users of the crate may rely on it.
 impl UnwindSafe for DamageList {}
 
 impl DamageList {
@@ -118,7 +118,7 @@ impl DamageList {
             };
             parts.push(DamagedPart { range, state });
         }
-        // An unrepaired range that ends after all ranges of `damaged` is the truncated end of the log.
+        // If the last range of `unrepaired` ends after all ranges of `damaged`, it is the truncated end of the log.
         let listed_end = parts.iter().map(|part| part.log_range().end).max();
         let lost_end = stored
             .unrepaired
@@ -189,7 +189,7 @@ impl DamageList {
         )
     }
 
-    /// The end of the log that recovery has truncated, while that range waits for a copy.
+    /// The truncated end of the log, if it still waits for a copy.
     #[must_use]
     pub fn lost_end(&self) -> Option<Range<i64>> {
         Some(
@@ -287,9 +287,9 @@ impl DamageList {
     /// Updates the list after recovery, and saves it. Within the scanned range, the newly found parts replace the
     /// listed ones. Parts before `log_min` are forgotten.
     ///
-    /// A replicated store can still get a copy. It passes `Unrepaired` as `state_of_new_parts`. If its log is known to
-    /// have been longer than the recovered end, `lost_end` is the missing range. A standalone store passes `GivenUp`
-    /// and `None`.
+    /// A replicated store can still get a copy of a damaged part, so it passes `Unrepaired` as `state_of_new_parts`. If
+    /// its log is known to have been longer than the recovered end, `lost_end` is the missing range. A standalone store
+    /// passes `GivenUp` and `None`.
     pub(crate) fn apply_recovery_report(
         &self,
         report: &RecoveryReport,
@@ -316,8 +316,8 @@ impl DamageList {
             .chain(lost_end.map(DamagedPart::lost_end))
             .collect();
         all.sort_by_key(|part| part.range.from);
-        // Recovery also reports missing log files outside the scanned range, and their ranges may overlap parts that
-        // were kept above. Trim the overlaps, because the list is binary-searched.
+        // Recovery also reports missing log files outside the scanned range, and their ranges may overlap parts kept
+        // from the old list. Trim the overlaps, because the list is binary-searched.
         let mut listed_end = 0;
         let trim_overlap = |part: &DamagedPart| {
             let rest = part.clamped_to(listed_end..i64::MAX)?;

@@ -16,8 +16,8 @@ use crate::index::Index;
 use crate::read::Reader;
 use crate::signal::Signal;
 
-/// A checkpoint is also written after this many dispatched bytes, because crash recovery reads the log from the
-/// checkpoint on.
+/// A checkpoint is also written after this many dispatched bytes, to limit how much of the log recovery has to read
+/// after a crash.
 const CHECKPOINT_BYTES: i64 = 1 << 30;
 
 #[derive(Debug)]

@@ -3,11 +3,11 @@
 //!
 //! 1. `will_cut`, only if a slave is about to truncate its log, and then `load`, which opens queues and index.
 //! 2. `needed_from` says from where the log must be replayed, and `rewind` moves the queues' ends back to that point.
-//! 3. The scan shows each intact record to `see`, and damaged ones to `see_damaged`. `accept` gives a replayed record
-//!    its queue entry, unless it `is_deleted`. If the log is damaged, `record_starts` tells the scan where records
-//!    begin according to the queues.
-//! 4. In a replicated store, `undo_deletions` revokes a topic's deletion if the log has lost its journal record. If it
-//!    revokes any, the whole log is replayed.
+//! 3. Recovery scans the log. It shows each intact record to `see`, and each damaged one to `see_damaged`. `accept`
+//!    gives a replayed record its queue entry, unless `is_deleted` says that the record's topic was deleted. If the log
+//!    is damaged, `record_starts` tells the scan where records begin according to the queues.
+//! 4. In a replicated store, `undo_deletions` revokes a topic's deletion if the log has lost the journal record of that
+//!    deletion. If it revokes any, the whole log is replayed.
 //! 5. `truncate` removes the entries beyond the end of the log, and `next_offsets` says where appends continue.
 //!
 //! The index adds missing records by itself after the store is open.
@@ -89,7 +89,7 @@ impl Derived for DerivedData<'_> {
             .unwrap_or(i64::MAX);
         let topics_without_queues = self.queues.load(was_clean_shutdown, trusted_below)?;
         // mini-MQ records deleted topics in the queue list. RocketMQ does not update that list, but leaves an empty
-        // folder for a deleted topic, and that sign is reliable only after a clean shutdown.
+        // folder for a deleted topic. An empty folder proves a deletion only after a clean shutdown.
         match dispatched {
             Some(dispatched) if self.queues.read_catalogue(was_clean_shutdown)? => {
                 self.deletions = self.queues.deletions(checkpoint);
@@ -140,7 +140,7 @@ impl Derived for DerivedData<'_> {
             return log_min;
         }
         // The last queue entry may lie well before the end of the log, because records of deleted topics have no
-        // entries. `complete_below` avoids replaying those records.
+        // entries. Start no earlier than `complete_below`, so that those records are not replayed.
         let complete = PhysicalOffset(self.complete_below);
         self.largest_end().max(complete)
     }
@@ -165,9 +165,9 @@ impl Derived for DerivedData<'_> {
         // `add_to_queue` may have to empty a queue for a recreated topic. It does so only if all of the queue's records
         // end at or below the log offset returned here:
         //
-        // - Normally that is the start of the log, so only expired messages are dropped.
-        // - If recovery may itself have filled the queue with records from before the topic's deletion, there is no
-        //   limit.
+        // - Normally that offset is the start of the log, so only messages that retention has deleted are dropped.
+        // - If the offset of the topic's deletion is uncertain, recovery itself may have filled the queue with records
+        //   of the deleted topic. Then there is no limit.
         let restart_below = |topic: &str| match deletions.may_span_deletion(topic) {
             true => i64::MAX,
             false => log_min,

@@ -32,7 +32,8 @@ const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 /// The timeout of waits that a notification normally ends. It matters only if a notification is lost.
 const MAX_WAIT: Duration = Duration::from_secs(3600);
 
-/// A sender's thread dispatches at most this many new bytes of the log. It leaves more to the dispatch thread.
+/// A sender's thread dispatches at most this many new bytes of the log. If there are more, it leaves all of them to the
+/// dispatch thread.
 const MAX_INLINE_BYTES: i64 = 128 * 1024;
 const MAX_INLINE_BATCHES: usize = 4;
 
@@ -56,10 +57,12 @@ pub trait DispatchListener: Send + Sync {
     /// to wait just after this call is not notified, so it must recheck its queue's end after registering.
     fn is_waiting(&self) -> bool;
 
-    /// Called once for a batch with delayed messages, after they became readable, even if no consumer is waiting.
+    /// Called once for a batch that has messages with a delay level, after they became readable in their internal
+    /// queue, even if no consumer is waiting.
     fn delayed_messages(&self) {}
 
-    /// As `delayed_messages`, for timed messages. Gets the earliest of their due times.
+    /// As `delayed_messages`, for *timed* messages, which have an exact delivery time. The argument is the earliest of
+    /// their due times.
     fn timed_messages(&self, _due_ms: i64) {}
 
     /// Called for each message that became readable, on the dispatch thread or on a sender's thread, so it must be
@@ -70,10 +73,10 @@ pub trait DispatchListener: Send + Sync {
     fn batch_end(&self) {}
 }
 
-/// Computes the bloom filter over consumer groups that is stored with a message's queue entry
-/// (`enableCalcFilterBitMap`).
+/// Computes the Bloom filter that is stored with a message's queue entry (`enableCalcFilterBitMap`). It says which
+/// groups' SQL filters may match the message.
 pub trait FilterBits: Send + Sync {
-    /// Appends the bits, or nothing.
+    /// Appends the record's Bloom filter, if any, to `out`.
     fn bits_of(&self, record: &DispatchRecord<'_>, out: &mut Vec<u8>);
 }
 
@@ -175,7 +178,7 @@ impl Dispatcher {
         &self.progress
     }
 
-    /// Why no messages can be dispatched at present, if so. Dispatch is retried automatically.
+    /// Why dispatch is failing, or `None` if it works. Dispatch is retried automatically.
     #[must_use]
     pub fn trouble(&self) -> Option<Arc<Refusal>> {
         self.failure.lock().clone()
@@ -223,8 +226,8 @@ impl Dispatcher {
     pub fn dispatch_here(&self) {
         for _ in 0..MAX_INLINE_BATCHES {
             // If `try_lock` fails, this thread leaves its records to the lock's holder, which checks the log again
-            // after unlocking. Each thread could miss the other's write: this thread still sees the lock held, and the
-            // holder still sees the old end of the log. This fence and the one below rule that out.
+            // after unlocking. Without this fence and the one below, this thread could still see the lock held while
+            // the holder still sees the old end of the log. Then neither would dispatch the records.
             fence(Ordering::SeqCst);
             let Some(mut state) = self.state.try_lock() else {
                 return;
@@ -264,7 +267,7 @@ impl Dispatcher {
             let position = self.position.load(Ordering::Relaxed);
             let limit = self.log.dispatch_limit();
             if limit.get() <= position {
-                // If a batch has failed on this thread, a sender's thread may have dispatched it since.
+                // Clear any failure: a sender's thread may have dispatched the batch that failed here.
                 self.set_failure(None);
                 return Progress::Made;
             }
@@ -316,7 +319,7 @@ impl Dispatcher {
         self.log.grown().wait(RETRY_BACKOFF, || self.is_stopped());
     }
 
-    /// While there is a failure, the store refuses new messages, because no consumer could read them.
+    /// While dispatch fails, the store refuses new messages, because no consumer could read them.
     fn set_failure(&self, reason: Option<String>) {
         let mut failure = self.failure.lock();
         if failure.as_ref().map(|t| &t.reason) == reason.as_ref() {
@@ -380,8 +383,8 @@ impl Dispatcher {
             if messages > 0 {
                 self.notify_listener(tailer, from..to, has_delayed, first_due_ms);
             }
-            // The thread that builds the key index waits for this signal. It comes last, so that consumers are served
-            // first.
+            // The thread that builds the key index waits for this signal. The signal comes after the listener's calls,
+            // so that consumers are served first.
             self.progress.notify();
         }
         add(&self.log.counters.dispatch_batches, 1);
@@ -490,7 +493,7 @@ pub(super) fn add_to_queue(
                 "a record whose number in its queue cannot be right: it gets no entry"
             ),
             Pushed::Deleted => {
-                // The files of the queue are deleted, but it may still be in the table.
+                // The files of the queue are deleted, but the table of queues may still have it.
                 queues.remove_queue(&Arc::clone(queue));
                 recent.clear();
                 continue;
@@ -508,8 +511,8 @@ pub(super) struct RecentQueues {
 }
 
 impl RecentQueues {
-    /// The cache is direct-mapped, so it needs spare slots. These suffice for about ten thousand busy queues, at 8
-    /// bytes each.
+    /// Each queue has only one possible slot, so spare slots are needed to keep collisions rare. This many, of 8 bytes
+    /// each, suffice for about ten thousand busy queues.
     const SLOTS: usize = 32 * 1024;
 
     /// Creates the queue if necessary.

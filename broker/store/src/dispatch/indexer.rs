@@ -1,6 +1,6 @@
 //! The thread that fills the key index from the commit log. It trails the dispatcher, and never delays it. At startup
 //! it resumes where the index ends, which may be far back after a crash or the loss of the index. Only queries by key
-//! wait for it, and only briefly.
+//! wait for the indexer, and only briefly.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};

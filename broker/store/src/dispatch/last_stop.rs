@@ -21,7 +21,8 @@ pub(crate) struct PreRecoveryState {
 }
 
 impl PreRecoveryState {
-    /// Remembers the record if it is a damaged journal record.
+    /// Remembers the record if it is a damaged journal record. A journal record with another topic name counts as
+    /// damaged too.
     pub(crate) fn observe(&mut self, record: &RecordRef<'_>, is_intact: bool) {
         let is_journal_record = record.prepared_transaction_offset() == JOURNAL_MARKER;
         if is_journal_record && (!is_intact || record.topic() != JOURNAL_TOPIC) {

@@ -56,7 +56,7 @@ impl LogTailer {
         }
     }
 
-    /// If set, hot records count as validated, and the scanner does not check them again.
+    /// Tells the scanner whether the hot records have been validated before. If so, it only parses them.
     pub(super) fn set_already_checked(&mut self, already_checked: bool) {
         self.scanner.set_already_checked(already_checked);
     }
@@ -91,8 +91,8 @@ impl LogTailer {
                 continue;
             }
             let next = match self.scanner.step(limit)? {
-                // The file was deleted since the batch began. Stopping here could leave the caller waiting for the log
-                // to grow.
+                // The file was deleted since the batch began. If the batch ended here, the caller could wait for the
+                // log to grow although records remain.
                 Step::CaughtUp if at < self.log.min_offset().get() => self.log.min_offset().get(),
                 Step::CaughtUp => return Ok(BatchEnd::Until(at)),
                 Step::EndOfFile => {
@@ -118,8 +118,8 @@ impl LogTailer {
                     reason,
                 } => {
                     if !self.damage.contains(PhysicalOffset(at)) {
-                        // If another replica may have a copy, `report` returns an error. The batch then fails, and is
-                        // retried until the record is repaired.
+                        // `report` returns an error if readers have to wait for a repair from another replica. The
+                        // batch then fails, and is retried until the record is repaired.
                         self.damage.report(at)?;
                         tracing::error!(
                             at,

@@ -24,7 +24,7 @@ pub(super) fn is_data_loss(error: &StoreError) -> bool {
     )
 }
 
-/// Store times of keys, by log offset and hash.
+/// The keys that the index should have. Maps log offset and key hash to store time.
 type ExpectedKeys = HashMap<(i64, i32), i64>;
 
 impl Index {
@@ -110,8 +110,8 @@ fn remove_found(
 /// the file's begin time. Queries select files and entries by these times.
 fn timestamps_match(header: &Header, number: u32, entry: &Entry, timestamp: i64) -> bool {
     let is_right = match number {
-        // The first entry sets the begin time. Its own seconds count from the end of the previous file, which may be
-        // deleted, so they cannot be verified.
+        // The first entry sets the begin time. Its own seconds count from the end time of the previous file. That file
+        // may have been deleted, so they cannot be verified.
         1 => header.begin_timestamp == timestamp && entry.seconds >= 0,
         _ => entry.seconds == header.seconds_since_begin(timestamp),
     };

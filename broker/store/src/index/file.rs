@@ -6,8 +6,8 @@
 //! 2. `write_entries` appends the buffered entries to the file.
 //! 3. `flush` syncs the entries, and only then writes slots and header.
 //!
-//! So after a crash every entry that the header counts exists, and `rebuild_slots` computes the slots from those
-//! entries.
+//! So after a crash, the file has at least as many entries as its header states, and `rebuild_slots` computes the slots
+//! from those entries.
 
 use std::io;
 use std::ops::Range;
@@ -113,9 +113,9 @@ impl IndexFile {
         self.state.lock().header
     }
 
-    /// Whether the file was written with the configured numbers of slots and entries. The file does not store them, and
-    /// different numbers can give the same length. So this checks that the last entry is at the expected position and,
-    /// if `with_slots` is set, that its slot leads to it.
+    /// Whether the file was written with the configured numbers of slots and entries. The file does not store these
+    /// numbers, and different ones can give the same file length. So this checks that the last entry is at the expected
+    /// position and, if `with_slots` is set, that its slot leads to it.
     pub(super) fn fits_geometry(&self, with_slots: bool) -> Result<bool, StoreError> {
         let header = self.header();
         let Some(last) = header.next_entry.checked_sub(1).filter(|last| *last > 0) else {
@@ -145,9 +145,9 @@ impl IndexFile {
         }
     }
 
-    /// Adds keys in memory. `keys` are sorted by position. `next` is the caller's progress: keys before it are skipped,
-    /// and it advances past each added key. Returns false if the file is full before the last key; the same arguments
-    /// then add the rest to another file.
+    /// Adds keys in memory. `keys` must be sorted by position. Keys before the position `next` are skipped, and `next`
+    /// advances past each added key. Returns false if the file is full before the last key. A call on a new file with
+    /// the same arguments then adds the rest.
     pub(super) fn put(&self, keys: &[Key], next: &mut KeyPosition) -> Result<bool, StoreError> {
         let keys = &keys[keys.partition_point(|key| key.position < *next)..];
         let mut state = self.state.lock();
@@ -219,8 +219,9 @@ impl IndexFile {
         header: &Header,
     ) -> Result<(), StoreError> {
         let mut state = self.state.lock();
-        // A concurrent flush has already written a newer header: the indexer, flushing a full file, can overtake the
-        // checkpointer. Do not overwrite that header, because no later flush of a full file would correct it.
+        // A concurrent flush has already written a newer header. The indexer flushes a file when it becomes full, and
+        // can overtake the checkpointer's flush. Do not overwrite that header, because no later flush of a full file
+        // would correct it.
         if header.next_entry < state.flushed_count {
             return Ok(());
         }

@@ -9,8 +9,8 @@ use super::layout::{Geometry, SLOT_LEN};
 use crate::io::DiskFile;
 
 pub(super) const SLOTS_PER_PAGE: usize = 1024;
-/// Most pages of a small store are empty. They are compared with this constant or copied from it, because converting
-/// them slot by slot would take a second for each file in an unoptimised build.
+/// Most pages of a small store are empty. Such pages are read and written with the help of this constant, because
+/// converting between bytes and numbers slot by slot would take a second for each file in an unoptimised build.
 const EMPTY_PAGE: [u8; SLOTS_PER_PAGE * SLOT_LEN as usize] = [0; _];
 
 #[derive(Debug)]
@@ -34,7 +34,7 @@ impl Slots {
         }
     }
 
-    /// Does not keep the slot's page in memory.
+    /// Reads one slot, without adding its page to the cache.
     pub(super) fn get(&self, slot: u32, file: &dyn DiskFile) -> io::Result<u32> {
         if let Some(Some(page)) = self.pages.get(slot as usize / SLOTS_PER_PAGE) {
             return Ok(page.slots[slot as usize % SLOTS_PER_PAGE]);
@@ -95,7 +95,7 @@ impl Slots {
     pub(super) fn write_dirty_pages(&mut self, file: &dyn DiskFile) -> io::Result<()> {
         let mut bytes = Vec::new();
         let mut run_start = 0;
-        // The extra iteration after the last page writes the final run.
+        // The extra iteration after the last page writes the dirty pages that are still in `bytes`.
         for number in 0..=self.pages.len() {
             match self
                 .pages

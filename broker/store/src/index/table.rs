@@ -58,8 +58,9 @@ impl Index {
         }
     }
 
-    /// Loads the files from disk. After an unclean stop, drops the files with records newer than `flushed_timestamp`,
-    /// the store time up to which the checkpoint says that the index is on disk. Their records must be added again.
+    /// Loads the files from disk. `flushed_timestamp` is the store time up to which the index is on disk, according to
+    /// the checkpoint. After an unclean stop, the files with newer records are dropped, and their records must be added
+    /// again.
     pub fn load(&self, was_clean_shutdown: bool, flushed_timestamp: i64) -> Result<(), StoreError> {
         let entries = self
             .disk
@@ -258,8 +259,8 @@ impl Index {
         Ok(file)
     }
 
-    /// The path for a new file, named after the local time to the millisecond. The name is raised above that of the
-    /// newest file if necessary.
+    /// The path for a new file, named after the local time to the millisecond. If necessary, that number is raised
+    /// above the newest file's name.
     fn unused_name(&self) -> PathBuf {
         let now = Timestamp::now().to_zoned(time_zone::local());
         let now = now.strftime("%Y%m%d%H%M%S%3f").to_string();

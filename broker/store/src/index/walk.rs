@@ -149,7 +149,8 @@ impl IndexEntries {
 }
 
 const DEFAULT_SIZES: (u32, u32) = (5_000_000, 20_000_000);
-/// The geometry of a longer file is not inferred. Such a file is only compared with the default geometry.
+/// Inferring the geometry reads the whole file, so it is done only up to this length. A longer file must have the
+/// default geometry.
 const MAX_INFERENCE_FILE_LEN: u64 = 256 << 20;
 
 pub(crate) fn index_len((slots, entries): (u32, u32)) -> u64 {
@@ -172,12 +173,13 @@ pub(crate) fn find_index_sizes(
 /// Finds the numbers of slots and entries with which header, slots and entries of a file are consistent. `None` for a
 /// file without entries.
 ///
-/// Tries each split of the file's length into slots and entries, fewest entries first, because only a guess with too
-/// few entries is reliably rejected:
+/// Tries each way to divide the file's length between slots and entries, and takes the first that fits. It begins with
+/// the fewest entries, because only a guess with too few entries is reliably rejected:
 ///
 /// - With too few entries, the entry area seems to start later than it does. The last entry is then read from the
 ///   unused, zeroed part of the file, and the guess fails.
-/// - With too many, an earlier entry is read in its place. That could pass, if it is another key of the same record.
+/// - With too many, an earlier entry is taken for the last one. The guess could then pass, if both entries belong to
+///   the same record.
 fn infer_geometry(bytes: &[u8]) -> Option<(u32, u32)> {
     let head: &[u8; HEADER_LEN] = bytes.first_chunk()?;
     let after_header = (bytes.len() - HEADER_LEN) as u64;

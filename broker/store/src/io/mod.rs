@@ -25,8 +25,8 @@ use self::open_files::{FileCaches, FileLimit};
 use crate::region::Region;
 
 /// Zeros are usually written in pieces of this size, which fits into the processor's caches. Larger writes would be
-/// flushed faster, but the kernel allocates previously unused memory for them. On a virtual machine such a page costs
-/// about 12 µs, against 1 µs for a recently used one.
+/// flushed faster, but the kernel puts them into pages of memory that it has not used before. On a virtual machine,
+/// writing to such a page costs about 12 µs, against 1 µs for a recently used page.
 pub(crate) const ZEROS_LEN: usize = 64 * 1024;
 
 /// `piece_len` is at most [`ZEROS_LEN`].
@@ -159,7 +159,7 @@ pub trait DiskFile: Debug + Send + Sync {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
 
     /// As [`DiskFile::read_at`], but only reads bytes that are available without waiting for the disk. Returns
-    /// `WouldBlock` if there are none, or if it cannot tell whether the file has ended.
+    /// `WouldBlock` if there are none, and may also do so at the end of the file.
     fn read_at_nowait(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
 
     /// As [`DiskFile::read_at`], but bypasses the page cache where the system supports that.

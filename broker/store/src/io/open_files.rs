@@ -1,5 +1,5 @@
 //! Caches of open files. A store may have far more files than its process may open, so it closes those that were not
-//! used recently. The limit belongs to the process, so all its stores share the caches.
+//! used recently. The file limit applies to the whole process, so all its stores share the caches.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -288,7 +288,7 @@ impl DiskFile for RealFile {
             .map_err(|_| io::Error::from(io::ErrorKind::FileTooLarge))?;
         // A file system that overwrites blocks in place can use a shared mapping. On a copy-on-write file system, each
         // write needs a new block, so a write through a shared mapping would kill the process (SIGBUS) if the disk is
-        // full. There the mapping is private, and `save` writes the data to the file.
+        // full. There the mapping is private, and the closure `save` writes the data to the file.
         if system::writes_in_place(&self.0)? {
             return Ok(Region::new(map_file(&self.0, len)?, published));
         }

@@ -1,11 +1,12 @@
 //! Persists the data loss that recovery has found, before the bytes after the end of the commit log are erased.
 //!
 //! A replicated store adds lost ranges to its `DamageList`, for repair from another broker. A standalone store accepts
-//! them as lost. If it has lost the start or the end of its log, it raises an *alarm*: it creates a file in the folder
-//! `cut/`, and the health check reports that file.
+//! them as lost. If it has lost the start or the end of its log, it raises an *alarm*: it creates a *quarantine file*
+//! in the folder `cut/`, and the health check reports that file.
 //!
 //! Intact records that recovery finds after the new end of the log are called *trailing*. `trailing.records_end` is
-//! where they end, or `None` if there are none.
+//! where they end, or `None` if there are none. A *torn tail* is an end of the log that had only partly reached the
+//! disk at a crash.
 
 use std::io;
 use std::ops::Range;
@@ -81,7 +82,7 @@ pub(super) fn record_findings(
     let has_replicas = has_replicas(epochs);
     let lost_end = lost_end(scan, scanned, damage);
     let truncates_intact_records = trailing.is_torn_tail && trailing.records_end.is_some();
-    // A lost end that no replica can supply.
+    // The lost end of the log, if the store has no replica that could supply it.
     let unrecoverable = lost_end.as_ref().filter(|_| !has_replicas);
     if let Some(lost) = unrecoverable {
         refuse_unreadable_end(scan, lost)?;
@@ -105,8 +106,8 @@ pub(super) fn record_findings(
     // A copy of the kind `Stranded` is the alarm. It is raised if acknowledged records may be gone:
     //
     // - The end is lost, and no replica has it.
-    // - Intact records are truncated under the rule `ZerosFrom`. That rule takes a sector of zeros for the start of a
-    //   torn tail, although the records there may have been flushed and acknowledged.
+    // - Recovery truncates intact records under the rule `ZerosFrom`. That rule assumes that a torn tail begins at a
+    //   sector of zeros, although the records after that sector may have been flushed and acknowledged.
     if unrecoverable.is_some()
         || truncates_intact_records && matches!(scan.tail.torn, TornWrites::ZerosFrom(_))
     {
@@ -117,8 +118,8 @@ pub(super) fn record_findings(
             Ok(copy) => {
                 tracing::warn!(end, copy = %copy.display(), "the records behind the end of the log are put aside")
             }
-            // The copy is optional: either another broker has the records, or they were never flushed, so the power cut
-            // could have lost them anyway.
+            // The start goes on without the copy. Either another broker has the records, or they were never flushed,
+            // and so the power cut could have lost them anyway.
             Err(error) => {
                 tracing::warn!(%error, "no copy is kept of the records behind the end of the log")
             }
@@ -156,7 +157,8 @@ fn lost_end(scan: &Scan<'_>, scanned: &ScanResult, damage: &DamageList) -> Optio
     (!lost.is_empty() && !scan.files.is_empty()).then_some(lost)
 }
 
-/// Fails if the start of the lost range cannot be read. A read error may be transient, whereas truncation is final.
+/// Fails if the start of the lost range cannot be read. The read error may go away, but if recovery went on, it would
+/// truncate those records for good.
 fn refuse_unreadable_end(scan: &Scan<'_>, lost: &Range<i64>) -> Result<(), StoreError> {
     let Some(file) = scan
         .files

@@ -54,7 +54,7 @@ struct Recovered {
     checkpoint: CheckpointContent,
     /// The offset up to which the broker set had confirmed the log before this startup.
     confirmed: i64,
-    /// Up to this offset the queues had entries before this start, so consumers may have read the messages.
+    /// Up to this log offset the queues had entries before this start, so consumers may have read the messages.
     high_watermark: PhysicalOffset,
 }
 
@@ -132,8 +132,8 @@ fn recover(
         refuse_missing_log(config, &files, queues_end, lost_start.is_some())?;
     }
     if let Some(lost) = lost_start {
-        // A replicated store recreates these files with zeros, to repair them from a replica later. So list the files
-        // again.
+        // The oldest log files are lost. A replicated store recreates them with zeros, to repair them from a replica
+        // later. So list the files again.
         record_lost_start(disk, config, &epochs, lost)?;
         files = folders.load(shared_disk, size, &mut extended_files)?;
     }
@@ -164,7 +164,7 @@ fn recover(
 
     let end = scanned.report.end.get();
     let (files, writable_file) = truncate_files(disk, &files, end, &mut scanned.report)?;
-    // The scan has seen only a part of the log, so complete the next queue offsets from the queues.
+    // The scan has seen only a part of the log, so take the other queues' next offsets from the consume queues.
     derived.next_offsets(&mut |topic, queue_id, next| {
         scanned.queues.raise(topic, queue_id, next.get())
     });
@@ -394,8 +394,9 @@ fn open_checkpoint(
     // Queue entries from `dispatched_from` on were rewritten, and are not on disk before the next flush.
     checkpoint.reset_after_recovery(end, recovered.scanned.dispatched_from);
     checkpoint.raise_confirmed(recovered.confirmed.min(end));
-    // Write the file at once in three cases. The first is an offset beyond the log's end. If it stayed in the file, a
-    // later recovery would count new records below it as flushed, as confirmed, or as records of a deleted queue.
+    // Write the file at once in three cases. The first is that the file has an offset beyond the log's end. If that
+    // offset stayed, a later recovery would count new records below it as flushed, as confirmed, or as records of a
+    // deleted queue.
     let is_too_high = [
         old_checkpoint.flushed_offset,
         old_checkpoint.dispatched_offset,
