@@ -20,7 +20,7 @@ pub enum Allocation {
     AverageByCircle,
     /// A hash ring assigns the queues. If the members change, few queues move.
     ConsistentHash {
-        /// Virtual nodes for each member. RocketMQ's clients use 10.
+        /// How many points each member has on the ring. RocketMQ's clients use 10.
         virtual_nodes: usize,
     },
     /// Always these queues, whatever the other members do.
@@ -286,7 +286,7 @@ fn ring_hash(key: &str) -> u32 {
         .fold(0, |hash, byte| hash << 8 | u32::from(*byte))
 }
 
-/// Compares UTF-16 code units, as Java does.
+/// Compares UTF-16 code units, as Java does, so that Java members of the group get the same order.
 fn java_order(a: &str, b: &str) -> Ordering {
     a.encode_utf16().cmp(b.encode_utf16())
 }

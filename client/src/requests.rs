@@ -86,8 +86,8 @@ fn handle(core: &Arc<Core>, command: &Command, answers: &mut Answers<'_>) -> Res
             );
         }
         request::CHECK_TRANSACTION_STATE => {
-            // There is no address if the connection has ended. The broker then repeats the check on the next
-            // connection.
+            // The broker's address is unknown if the connection has ended. The broker then repeats the check on the
+            // next connection.
             if let Some(broker) = address_of(&core.remoting, answers.connection()) {
                 check_transaction(core, command, &broker);
             }
@@ -225,8 +225,8 @@ fn handle_reply(core: &Arc<Core>, command: &Command) -> Result<(), String> {
         tracing::debug!(%correlation, "nobody waits for this reply any more");
         return Ok(());
     };
-    // A `Delivery` wraps a stored record, so encode one from the header, with zeros for the offsets. Java prints
-    // addresses with a leading `/`.
+    // The reply is not a stored record, but a `Delivery` needs one. So encode a record from the header, with zeros for
+    // the offsets. Java prints addresses with a leading `/`.
     let unspecified = SocketAddr::from(([0, 0, 0, 0], 0));
     let host = |text: &str| text.trim_start_matches('/').parse().unwrap_or(unspecified);
     let record = RecordFields {

@@ -64,7 +64,7 @@ impl Route {
             .is_some_and(|addrs| addrs.contains_key(&0))
     }
 
-    /// The master of a random broker, or a slave if that broker set has no master.
+    /// The master of a random broker set, or a slave if that set has no master.
     pub fn any_broker(&self) -> Option<&str> {
         let brokers = &self.data.broker_datas;
         let first = random::below(brokers.len());

@@ -18,13 +18,13 @@ const LOST_MASTER_EXPIRY: Duration = Duration::from_secs(24 * 3600);
 #[derive(Debug, Default)]
 pub(crate) struct RouteTable {
     pub(crate) topics: DashMap<Arc<str>, CachedRoute>,
-    /// By topic: held while its route is fetched.
+    /// By topic: the lock that is held while its route is fetched.
     pub(crate) fetch_locks: DashMap<Arc<str>, Arc<tokio::sync::Mutex<()>>>,
     /// By topic: the error of the last fetch, if no name server answered it.
     pub(crate) failed_fetches: DashMap<Arc<str>, FailedFetch>,
     /// By topic: the names of the broker sets whose masters have left the topic's route, and when they left.
     lost: DashMap<Arc<str>, BTreeMap<String, Instant>>,
-    /// By topic: when an error last caused a refresh.
+    /// By topic: when an error last made the client fetch the route again.
     last_error_refresh: DashMap<Arc<str>, Option<Instant>>,
     /// The addresses of all brokers in the routes, by name and id.
     brokers: RwLock<HashMap<String, BTreeMap<i64, String>>>,
@@ -121,7 +121,7 @@ impl RouteTable {
         expected.map(|(broker, _)| broker.clone()).collect()
     }
 
-    /// Returns true at most once in `interval` for a topic.
+    /// Whether an error may make the client fetch the topic's route again. Returns true at most once in `interval`.
     pub(crate) fn allow_error_refresh(&self, topic: &str, interval: Duration) -> bool {
         let mut last = self.last_error_refresh.entry(topic.into()).or_default();
         let due = last.is_none_or(|last| last.elapsed() >= interval);
@@ -132,7 +132,8 @@ impl RouteTable {
     }
 
     fn rebuild_broker_table(&self) {
-        // Locked before the routes are read. Otherwise an older table could replace a newer one.
+        // Take the lock before reading the routes. Otherwise a thread that has read older routes could overwrite a
+        // newer table.
         let mut table = self.brokers.write();
         let mut brokers: HashMap<String, BTreeMap<i64, String>> = HashMap::new();
         let mut newest: HashMap<String, Instant> = HashMap::new();

@@ -1,5 +1,5 @@
-//! Recalls timed messages, and checks that a broker supports them. A broker without timers would deliver such a message
-//! at once.
+//! Recalls timed messages. Also checks before a send that the broker has timers, because a broker without them would
+//! deliver a timed message at once.
 
 use std::time::Duration;
 
@@ -60,7 +60,8 @@ impl Core {
         Ok(())
     }
 
-    /// Returns the message's id. Recalls are idempotent, so this retries across a change of master until the timeout.
+    /// Cancels the timed message that `handle` names, and returns its id. Recalls are idempotent, so this retries
+    /// across a change of master until the timeout.
     pub(crate) async fn recall(
         &self,
         group: Option<&str>,

@@ -295,7 +295,7 @@ impl ConsumeHook for Tracer {
     }
 }
 
-/// Ends when all tracers are dropped.
+/// Collects trace records, and sends them in batches to `topic`. Ends when the `Tracer` is dropped.
 async fn send_records(producer: Producer, topic: String, mut items: mpsc::Receiver<Item>) {
     while let Some(first) = items.recv().await {
         let (mut text, mut keys, mut flush_waiter) = (String::new(), BTreeSet::new(), None);

@@ -22,9 +22,9 @@ const UPLOAD_TIMEOUT: Duration = Duration::from_secs(5);
 const UPLOAD_AGAIN: &str = "upload again";
 
 impl Core {
-    /// Uploads the filter to all filter servers of its topic. Once one has answered, waits only briefly for the others.
-    /// Failures are logged, and the next heartbeat tries again. Returns an error if all filter servers of a broker
-    /// refuse the filter, because then no message of that broker could be pulled.
+    /// Uploads the filter to all filter servers of its topic. Once one server has answered, this waits only briefly for
+    /// the others. Failures are logged, and the next heartbeat tries again. Returns an error if all filter servers of a
+    /// broker refuse the filter, because then no message of that broker could be pulled.
     pub(crate) async fn upload_to_all(&self, upload: &FilterUpload) -> Result<()> {
         let Some(route) = self.routes.get(&upload.topic) else {
             return Ok(());

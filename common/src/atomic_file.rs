@@ -74,7 +74,8 @@ pub fn backup_path(path: &Path) -> PathBuf {
 /// `path` is a symbolic link, its target is replaced.
 ///
 /// # Errors
-/// [`AtomicFileError::Io`]. The old content is then still in place.
+/// [`AtomicFileError::Io`]. The old content is then still in place, unless the failed step was syncing the folder or
+/// overwriting a bind-mounted file.
 pub fn write_with_backup(path: &Path, content: &[u8]) -> Result<(), AtomicFileError> {
     write(path, content, 0o644)
 }

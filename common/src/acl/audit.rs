@@ -126,7 +126,7 @@ pub struct AuditedChange {
     is_signed: bool,
     from: String,
     request: String,
-    /// Describes the change: the request's fields as `name=value`, and texts about its body.
+    /// The parts of the change's description: the request's fields as `name=value`, and descriptions of its body.
     what: Vec<String>,
     result: String,
 }

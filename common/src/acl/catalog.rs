@@ -35,8 +35,8 @@ pub struct CatalogUsers {
 impl CatalogUsers {
     /// The revision of the last change of users. `None`: the catalog has never had a user.
     pub fn last_change(catalog: &Content) -> Option<i64> {
-        // A deleted user leaves no entry with a revision, so each deletion also updates the counter entry
-        // `UserDeletions`.
+        // A deleted user leaves no entry that could show the revision of its deletion. So each deletion updates the
+        // entry `UserDeletions`.
         let entries = catalog
             .of_kind(Kind::User)
             .chain(catalog.of_kind(Kind::UserDeletions));
@@ -61,8 +61,8 @@ impl CatalogUsers {
     }
 
     /// The Super users that a name server accepts, merged from the catalogs of all clusters. A user whose password
-    /// differs between catalogs is left out. So is the user named `except`. The name servers sign their requests to
-    /// each other with that account, so a catalog must not override it.
+    /// differs between catalogs is left out. The user named `except` is left out too: the name servers sign their
+    /// requests to each other with that account, so a catalog must not override it.
     pub fn administrators(catalogs: &[Content], except: Option<&str>) -> Users {
         let mut all = Users::default();
         let mut ambiguous = Vec::new();
@@ -178,8 +178,8 @@ impl Users {
             .any(|name| !self.migrated.contains(name) && !other.contains(name))
     }
 
-    /// `file` holds the users of the broker's local `users.json`. If an operator has edited that file, copies its
-    /// passwords into `self`. Skips users that the catalog has changed since the file was written, because the file may
+    /// If an operator has edited the broker's local `users.json`, copies its passwords into `self`. `file` holds the
+    /// users of that file. Skips users that the catalog has changed since the file was written, because the file may
     /// hold their old password.
     pub fn take_edited_passwords(&mut self, file: &Self, catalog: &Content) {
         let Some(file_revision) = file

@@ -114,7 +114,7 @@ pub struct Denied {
 }
 
 impl Denied {
-    /// The result code: 16 for ACL 2.0, and 1 for `plain_acl.yml`, as in RocketMQ.
+    /// The result code, as in RocketMQ: NO_PERMISSION (16) for ACL 2.0, and SYSTEM_ERROR (1) for `plain_acl.yml`.
     #[must_use]
     pub fn code(&self) -> i32 {
         self.code
@@ -366,7 +366,8 @@ impl AccessControl {
         self.evaluate_caller(&self.rules.load(), caller, []).is_ok()
     }
 
-    /// Whether a Super user or an admin account has signed the request. White lists and exemptions do not apply.
+    /// Whether a Super user or an admin account has signed the request. A white-listed address or an exempted request
+    /// code does not replace the signature.
     #[must_use]
     pub fn is_signed_by_admin(&self, request: &Command) -> bool {
         let field = |name| request.ext.get(name).unwrap_or_default();
@@ -550,8 +551,8 @@ impl AccessControl {
             DecidingRule::Policies(query, found)
         };
         let rule = rule_for(actions);
-        // A right may list several actions, of which any one suffices. But the lookup above refuses if it meets a Deny
-        // for any of them. A consumer who is denied only Pub would then be unable to query the topic's route. So for a
+        // A right may list several actions, of which any one suffices. But `rule_for` refuses if it finds a Deny for
+        // any of them. A consumer who is denied only Pub would then be unable to query the topic's route. So for a
         // user's route query or offset commit, try Pub and Sub separately.
         let is_route_or_commit =
             actions == AccessLevel::Use.actions() || actions == AccessLevel::Commit.actions();

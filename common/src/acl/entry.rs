@@ -1,5 +1,5 @@
-//! One entry of a policy, which may be limited to some client addresses, and its wire form (`PolicyEntry` of RocketMQ
-//! 5.5).
+//! One entry of a policy, and its wire form (`PolicyEntry` of RocketMQ 5.5). An entry may be limited to some client
+//! addresses.
 
 use std::fmt;
 use std::net::IpAddr;

@@ -167,8 +167,8 @@ impl EditableAclFile {
                     put(account, name, value.as_str());
                 }
             }
-            // Store `admin` as a boolean. The YAML writer would quote a word such as `yes`, and RocketMQ does not
-            // accept `"yes"`.
+            // Store `admin` as a boolean. Otherwise the YAML writer would quote a word such as `yes`, and RocketMQ does
+            // not accept `"yes"`.
             if let (Some(_), Some(admin)) = (&raw_account.admin, raw_account.is_admin()) {
                 put(account, ADMIN, admin);
             }

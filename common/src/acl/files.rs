@@ -67,7 +67,8 @@ pub(super) struct AccountFiles {
     default_file: PathBuf,
     folder: Option<PathBuf>,
     loaded: Vec<LoadedFile>,
-    /// The files whose error has been logged, each with its stamp at that time.
+    /// The files whose error has been logged, each with its `FileStamp` at that time, so that an error is logged only
+    /// once.
     logged_errors: HashMap<PathBuf, Option<FileStamp>>,
     last_error: Option<String>,
     clock: Clock,
@@ -280,8 +281,8 @@ impl AccountFiles {
         self.edit_file(index, |document| document.put_account(update))
     }
 
-    /// Removes the account from every file. The entry in the first file hides those in later files, so it is removed
-    /// last. Otherwise a hidden entry would be active for a moment.
+    /// Removes the account from every file. The first file is edited last, because its entry overrides those in later
+    /// files. Otherwise an overridden entry would be active for a moment.
     pub(super) fn delete_account(&mut self, access_key: &str) -> Result<Rules, AclFileError> {
         let mut indexes: Vec<usize> = self.files_with_account(access_key).collect();
         let first = (!indexes.is_empty()).then(|| indexes.remove(0));

@@ -54,7 +54,8 @@ pub fn create_initial_users(
     let inner_name = configured.inner.as_ref().map(|inner| &inner.username);
     if let Some(initial) = &configured.initial {
         // If an enabled administrator exists besides the broker's own user, do not create the first administrator. An
-        // operator may have deleted that user under an earlier release, which did not record the names in `migrated`.
+        // operator may have deleted the first administrator under an earlier release, which did not record the names in
+        // `migrated`.
         let has_other_admin = users
             .by_name
             .iter()

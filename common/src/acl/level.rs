@@ -120,7 +120,7 @@ impl AccessLevel {
 }
 
 /// Whether `topic` is a system topic in which the broker keeps messages of all accounts. The self-test topic does not
-/// count: it is empty, and filter servers pull from it.
+/// count: it is empty, and filter servers must be able to pull from it.
 #[must_use]
 #[inline]
 pub(super) fn is_internal_topic(topic: &str) -> bool {

@@ -8,8 +8,8 @@
 //!   has two *policies*, Custom and Default. A policy is a list of *entries*, each of which allows or denies *actions*
 //!   on a resource. A *subject* names a user as `User:NAME`.
 //!
-//! A `Right` is something that a request needs. It says both which actions a user must be allowed, and which permission
-//! a plain account must have. A [`Need`] is a simpler form, with only the [`Permission`].
+//! A `Right` is something that a request needs. It names the actions that a user must be allowed, and the permission
+//! that a plain account must have. A [`Need`] is a simpler form, with only the [`Permission`].
 //!
 //! The files are read at startup, polled for changes, and edited by admin requests (codes 50, 51, 53 and 3001 to 3008).
 //!
@@ -371,7 +371,7 @@ impl AccessControl {
             self.activate_rules(sources);
         }
         self.update_health(sources);
-        // `Kept` (a file is unusable) outranks `Reloaded`, which outranks `Unchanged`.
+        // Report the more important of the two results: `Kept` (a file is unusable), then `Reloaded`, then `Unchanged`.
         match (accounts_poll, users_poll) {
             (Poll::Kept, _) | (_, Poll::Unchanged) => accounts_poll,
             _ => users_poll,

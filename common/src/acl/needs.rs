@@ -74,8 +74,8 @@ pub enum Requirement {
     Message(AccessLevel),
     /// The topic and group of each entry of the answer. The handler omits the entries that the caller may not see.
     Entries(AccessLevel),
-    /// The cluster. A caller without this level is still served, but the answer omits other accounts' clients or
-    /// quotas.
+    /// The cluster, but only to see other accounts' clients or quotas. A caller without this level gets an answer that
+    /// omits them.
     OtherAccounts(AccessLevel),
 }
 

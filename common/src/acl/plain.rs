@@ -33,9 +33,9 @@ impl PlainPermissions {
             for (name, &permission) in listed {
                 custom.push(policy_entry(ResourcePattern::named(kind, name), permission));
                 // In `plain_acl.yml`, a listed name gets only its listed permission. In ACL 2.0, an action that the
-                // name's entry does not mention is decided by the default entry. For a retry or dead-letter topic, it
-                // is decided by the rights on the group. If one of these fallbacks could grant more than is listed, add
-                // a Deny to the default policy.
+                // name's entry does not mention falls back to the default entry or, for a retry or dead-letter topic,
+                // to the rights on the group. If that could grant more than is listed, add a Deny for the name to the
+                // default policy.
                 let is_retry_or_dlq = kind == ResourceKind::Topic && owning_group(name).is_some();
                 let would_gain = |action| {
                     !permission.allows(action) && (is_retry_or_dlq || default.allows(action))

@@ -125,8 +125,8 @@ impl Policies {
     /// Finds the entry that decides a query. Returns the query that was evaluated, and that entry with its policy, or
     /// `None` if no entry matches.
     ///
-    /// The evaluated query differs from `query` in one case. If no entry names a retry or dead-letter topic, in full or
-    /// by prefix, the rights on the topic's consumer group are checked instead.
+    /// The evaluated query differs from `query` in one case. A retry or dead-letter topic that no entry names, in full
+    /// or by prefix, is replaced by its consumer group.
     pub(super) fn decide<'q>(
         &self,
         query: AccessQuery<'q>,
@@ -140,7 +140,7 @@ impl Policies {
         else {
             return (query, matching.next());
         };
-        // The catch-all patterns `*` and `Topic:*` have an empty name, and do not count here.
+        // The catch-all patterns `*` and `Topic:*` have an empty name, and do not count as naming the topic.
         if let Some(explicit_entry) = matching.find(|(_, entry)| !entry.pattern.name.is_empty()) {
             return (query, Some(explicit_entry));
         }

@@ -11,7 +11,7 @@ use super::users::{User, Users};
 
 impl Users {
     /// Whether `self` grants nothing beyond `before`: it has no new user, and no user has gained a right. Passwords are
-    /// not compared: changing one counts as revoking the old one.
+    /// not compared, because setting a new password counts as revoking the old one.
     pub(super) fn grant_no_more_than(&self, before: &Self) -> bool {
         self.by_name.iter().all(|(name, user)| {
             let old = before.by_name.get(name);
@@ -86,8 +86,7 @@ impl Policy {
         entries
     }
 
-    /// Whether `self` covers each entry of `other` that has this decision. Only entries with the same pattern are
-    /// compared.
+    /// Whether each entry of `other` with this decision is covered by an entry of `self` that has the same pattern.
     fn covers(&self, other: &Self, decision: Decision) -> bool {
         let own_entries = self.by_pattern();
         other

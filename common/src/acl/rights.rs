@@ -49,7 +49,7 @@ impl Rights {
     /// Checks that the account is still valid and has all these rights.
     ///
     /// # Errors
-    /// The refusal, which is in the audit log.
+    /// The refusal, which is also written to the audit log.
     pub fn require<'a>(&self, needed: impl IntoIterator<Item = Right<'a>>) -> Result<(), Denied> {
         match self.0.as_deref() {
             Some((control, caller)) => control.require(caller, needed),
@@ -100,8 +100,8 @@ impl Rights {
     /// waits in an internal topic, its destination topic counts instead. A retry or dead letter also needs a right on
     /// its original topic.
     ///
-    /// Properties name these topics. A sender can set any property, so they are read only from messages in internal,
-    /// retry and dead-letter topics, where brokers and consumers set them.
+    /// The message's properties name the destination and the original topic. A sender can set any property, so these
+    /// two are read only from messages in internal, retry and dead-letter topics, where brokers and consumers set them.
     pub fn on_message<'m>(
         &self,
         level: AccessLevel,
@@ -112,9 +112,9 @@ impl Rights {
         if is_internal_topic(topic) {
             topic = properties.get(property::REAL_TOPIC).unwrap_or(topic);
         }
-        // The property `RETRY_TOPIC` names the original topic. An orderly Java consumer sends its retries itself (they
-        // have `RECONSUME_TIME`), and omits the namespace from that name. Such a consumer has a right only on the full
-        // name, so the name is also tried with the namespace added.
+        // The property `RETRY_TOPIC` names the original topic. An orderly Java consumer sends its own retries, which
+        // have `RECONSUME_TIME`, and omits the namespace from `RETRY_TOPIC`. But its rights are on the topic's full
+        // name, so also try the name with the namespace added.
         let is_allowed_in_namespace = |origin: &str| {
             let full = name::with_namespace(origin, name::namespace_of(topic));
             properties.get(property::RECONSUME_TIME).is_some()

@@ -198,7 +198,7 @@ impl Account {
     }
 }
 
-/// The error does not show the key or secret.
+/// Refuses an access key or secret that is too short. The error does not show `text`.
 pub(super) fn check_length(field: &str, text: &str) -> Result<(), String> {
     if text.encode_utf16().take(MIN_KEY_LEN_EXCLUSIVE + 1).count() > MIN_KEY_LEN_EXCLUSIVE {
         return Ok(());

@@ -33,14 +33,15 @@ use crate::atomic_file::write_private_with_backup;
 use crate::user_text;
 
 pub const USERS_FILE: &str = "users.json";
-/// The size limit of the JSON. Each change writes the whole file, and a list of all entries must fit into a frame.
+/// The size limit of the JSON. It is needed because each change writes the whole file, and a list of all entries must
+/// fit into a frame.
 const MAX_LEN: usize = 8 << 20;
 /// The size limit for changes that add only Deny entries or source addresses. It is higher, so that access can still be
 /// restricted when the file has reached `MAX_LEN`. A change that adds no user, entry or address is never refused for
 /// size.
 const MAX_LEN_WITH_DENIALS: usize = 12 << 20;
-/// Parser limits without a cap on the number of JSON values. Saving adds the members that a handwritten file omits.
-/// With a cap, saving could therefore make a readable file unreadable.
+/// Parser limits without a cap on the number of JSON values. Saving a handwritten file adds the members that it omits.
+/// The saved file could then exceed a cap, and become unreadable.
 const FILE_LIMITS: Limits = Limits {
     nodes: usize::MAX,
     ..Limits::LARGE
@@ -54,8 +55,9 @@ pub(super) struct UserFile {
     /// Why the current content of the file could not be applied.
     pub(super) load_error: Option<String>,
     unsaved: Option<UnsavedRevocations>,
-    /// Whether this is the only server that writes the file. If so, any other change was made by an operator. False for
-    /// a filter server, which reads its broker's file, and for a master that may share the file with other masters.
+    /// Whether this is the only server that writes the file. If so, any other change was made by an operator. This is
+    /// `false` for a filter server, which reads its broker's file, and for a master that may share the file with other
+    /// masters.
     is_only_writer: bool,
 }
 
@@ -187,7 +189,7 @@ impl UserFile {
         tracing::warn!("access control: {load_error}");
         self.load_error = Some(load_error);
         // Make the broker rewrite the file, by putting the same users into a new `Arc`. The broker writes the file
-        // whenever this pointer differs from the one that it last stored.
+        // whenever this `Arc` is not the one that it last saved.
         self.users = Arc::new(Users::clone(&self.users));
         Poll::Reloaded
     }
@@ -315,8 +317,8 @@ pub fn replace_users(control: &AccessControl, mut users: Users) -> Result<(), Us
     let mut sources = control.sources.lock();
     let file = sources.user_file()?;
     let before = file.users.clone();
-    // Keep the record of the users that this broker created at startup. This broker and its master may be configured
-    // with different initial users.
+    // Keep the record of the users that this broker created at startup, because its master may be configured with
+    // different initial users.
     users.migrated.extend(before.migrated.iter().cloned());
     let written = file.write(&users).map_err(|error| error.to_string());
     if let Err(cause) = &written {
@@ -420,8 +422,8 @@ impl ToJson for UsersJson<'_> {
 }
 
 impl CatalogOrigin {
-    /// The origin for a handwritten file that names no catalog version. The file counts as edited. But revision 0 makes
-    /// it older than every user in the catalog, so its passwords are not copied to the catalog.
+    /// The origin for a handwritten file that names no catalog version. The file counts as edited, but its passwords
+    /// are not copied to the catalog: revision 0 makes it older than every user there.
     fn with_unknown_revision(mut self) -> Self {
         self.version.revision = 0;
         self
