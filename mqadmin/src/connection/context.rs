@@ -32,8 +32,8 @@ pub(crate) struct Context {
     pub(crate) client: Client,
     pub(crate) form: OutputFormat,
     pub(crate) dry_run: bool,
-    /// Whether the client uses an account or a saved context. If so, a command line that we suggest to the user cannot
-    /// rely on `-n` alone.
+    /// Whether the client uses an account or a saved context. If so, a command line that we suggest to the user needs a
+    /// saved context, because `-n` supplies only addresses.
     pub(crate) needs_context: bool,
     /// The topics that a dry run would have resized. A resize does not appear among the dry run's recorded requests.
     pub(crate) planned_resizes: Rc<RefCell<Vec<String>>>,
@@ -58,7 +58,7 @@ impl Context {
         Self::connect_shared(Rc::new(common), tls).await
     }
 
-    /// A context with new connections. The account's and the TLS files are read again.
+    /// A context with new connections. The credentials file and the TLS files are read again.
     pub(crate) async fn reconnect(&self) -> Result<Self, Failure> {
         let cx =
             Self::connect_shared(self.common.clone(), &TlsKeys::from_args(&self.common)?).await?;
@@ -229,8 +229,8 @@ impl Context {
         }
         match first_failure {
             Some(failure) if successes.is_empty() => {
-                // Only one error is returned. Record the sets of the silent brokers as unreached, so that the user
-                // still learns of each.
+                // Only one error is returned. Record the sets of the brokers that did not answer as unreached, so that
+                // the user still learns of each set.
                 for addr in unanswered {
                     self.reach.record_unanswered(addr);
                 }
@@ -320,8 +320,8 @@ impl Context {
         self.reachable(None, needs).await.map(drop)
     }
 
-    /// Records as unreached the sets that may have the topic although its route omits them: those that are down, and
-    /// those outside the catalog.
+    /// Records as unreached the sets that may have the topic although its route omits them: sets that are down, and
+    /// sets that have not joined the catalog.
     pub(crate) async fn record_unreached_sets_of_topic(&self, topic: &str) -> Result<(), Failure> {
         let sets_in_route = match self.admin.topic_route(topic).await {
             Err(Error::TopicNotFound { .. }) => Vec::new(),

@@ -78,8 +78,8 @@ impl Reach {
         }
     }
 
-    /// Records a broker's set as unreached because the broker did not answer. Does nothing unless the command targets
-    /// that set.
+    /// Records a broker's set as unreached because the broker did not answer. Does nothing unless
+    /// `record_unavailable_sets` has seen this address.
     pub(crate) fn record_unanswered(&self, addr: &str) {
         if let Some(set) = self.set_by_address.borrow().get(addr) {
             self.record_unreached(set, &format!("{addr} does not answer"));

@@ -82,8 +82,8 @@ impl Target {
         Ok(brokers.map(|broker| broker.addr).collect())
     }
 
-    /// The catalog that manages the target's settings, if any. With `-b`, the master of that broker's set becomes the
-    /// proposer, if the set has one.
+    /// The catalog that manages the target's settings, if any. With `-b`, the proposer is the master of that broker's
+    /// set, unless the set has no master.
     pub(crate) async fn catalog(&self, cx: &Context) -> Result<Option<CatalogView>, Failure> {
         if let Some(cluster) = &self.cluster {
             return Ok(cx.topology().await?.catalog_of(cluster).cloned());

@@ -1,5 +1,6 @@
-//! The TLS settings of `mqadmin`. They use the same `tls.*` keys as a server's configuration. Command-line options come
-//! first, then the file of `--tls-config` (without it, the saved context), and then environment variables.
+//! The TLS settings of `mqadmin`. They use the same `tls.*` keys as a server's configuration. Command-line options
+//! override the file of `--tls-config`, which overrides environment variables. Without that file, the saved context
+//! takes its place.
 
 use std::collections::{BTreeMap, HashMap};
 

@@ -73,9 +73,9 @@ impl Topology {
 }
 
 impl CatalogView {
-    /// Asks all masters concurrently for their standing, and for the catalog's list of sets. Takes the first answer
-    /// from a healthy master that follows the catalog, so that an unreachable master causes no delay. Returns `None` if
-    /// no answering master follows the catalog.
+    /// Asks all masters concurrently for their standing, and for the catalog's list of sets. The first healthy master
+    /// that answers and follows the catalog becomes the proposer, so an unreachable master causes no delay. Returns
+    /// `None` if no answering master follows the catalog.
     async fn read(admin: &Admin, info: &ClusterInfo, cluster: String) -> Option<Self> {
         let brokers_of =
             |set: &String| info.broker_addr_table.get(set).map(|set| &set.broker_addrs);

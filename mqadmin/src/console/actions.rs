@@ -70,8 +70,8 @@ impl Action {
     async fn confirmation_page(&self, site: &Site, fields: &Fields) -> Result<Markup, Failure> {
         let effect = preview_effect(self, site, fields).await?;
         let token = site.tokens.issue()?;
-        // Omit `-n` if an account or TLS is needed. Those come from the visitor's saved context, which `-n` would
-        // switch off.
+        // Omit `-n` if the console uses an account or a saved context. The visitor's shell then needs a saved context
+        // too, and `-n` would make `mqadmin` ignore it.
         let name_servers =
             (!site.cx.needs_context).then(|| site.cx.client.name_servers().join(";"));
         let line = self

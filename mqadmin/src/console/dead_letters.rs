@@ -108,8 +108,8 @@ async fn letters_page(site: &Site, group: &str, fields: &Fields) -> Result<Page,
         Ok(selection) => selection,
         Err(failure) => return Ok(Page::failed_form(PATH, &failure, form)),
     };
-    // Take the time before reading the letters, so that the buttons that replay or discard all of them leave out later
-    // arrivals.
+    // Note the time before reading. The buttons "Send all again" and "Discard all" then leave out letters that arrive
+    // later.
     let now = format!("{:.3}", Timestamp::now());
     let dead_letters = DeadLetters::fetch(cx, group).await?;
     let last_page = (MAX_LISTED_LETTERS / ROWS_PER_PAGE) as i64;
@@ -136,8 +136,8 @@ async fn letters_page(site: &Site, group: &str, fields: &Fields) -> Result<Page,
             &[&[("group", group)], &filter_params[..], &[extra_param]].concat(),
         )
     };
-    // The buttons for all letters act only on those stored before `now`. If the user has entered an end time,
-    // `filter_params` already has it. This parameter is then left empty, which omits it from the URL.
+    // "Send all again" and "Discard all" act only on letters stored before `now`. If the user has entered an end time,
+    // `filter_params` has it, and `bulk_end_param` stays empty so that the URL omits it.
     let bulk_end_param = (
         "end",
         if fields.get("end").is_empty() {

@@ -87,7 +87,7 @@ fn render_kind_section(count: usize, shown: &[&Finding]) -> Markup {
     html! { section.card { (content) } }
 }
 
-/// The first findings of each kind, or all findings of the selected kind.
+/// Renders the first few findings of each kind, or all findings of the selected kind.
 fn render_findings(diagnosis: &Diagnosis, fields: &Fields) -> Markup {
     let requested_kind = fields.get("kind");
     let all = diagnosis.findings.iter();

@@ -70,8 +70,8 @@ const OFFSET: Field = field(
     CliArgument::Value("offset"),
 );
 
-/// An optional field that restricts which messages an action affects. `option` is both its name and its command-line
-/// option.
+/// An optional field that restricts which messages an action affects. `option` is both the field's name and its
+/// command-line option.
 const fn filter_field(label: &'static str, option: &'static str) -> Field {
     optional(field(option, label, "Optional", CliArgument::Value(option)))
 }

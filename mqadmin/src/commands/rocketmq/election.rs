@@ -157,8 +157,8 @@ pub(crate) async fn elect(cx: &Context, args: &ElectMasterArgs) -> Outcome {
         Err(failure) if args.controllers.is_some() => return Err(failure),
         answer => answer.ok(),
     };
-    // If the leading name server knows the set, by its name or by a member's address, that server elects the master. If
-    // only the set was named, it also chooses the slave.
+    // If the name servers' leader knows the set, by its name or by a member's address, the leader elects the master. If
+    // the user has named only the set, the leader also chooses the slave.
     if let Some(leader) = leader {
         let sets = cx
             .admin

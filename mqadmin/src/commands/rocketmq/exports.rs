@@ -308,7 +308,7 @@ async fn metrics_of(cx: &Context, member: &BrokerAddress) -> Result<(Value, Tota
     ]);
     let value = json!({
         "runtimeEnv": {
-            // In RocketMQ this setting defaults to the number of processors.
+            // RocketMQ's tool takes this setting as the number of processors, which is its default there.
             "cpuNum": config.get("clientCallbackExecutorThreads"),
             "totalMemKBytes": runtime.get("totalMemKBytes"),
         },

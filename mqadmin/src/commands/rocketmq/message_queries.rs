@@ -414,8 +414,8 @@ async fn find_by_any_id(
     let may_be_producer_id = id.len() >= 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
     let topics = match args.topic.as_deref() {
         Some(topic) => vec![topic.to_owned()],
-        // Do not search all topics if the id cannot be a producer's id, or is known to be a broker's. That is known if
-        // the error has a response code, because a broker has then answered at the address in the id.
+        // Do not search all topics if the id cannot be a producer's id, or is known to be a broker's. An error with a
+        // response code shows that it is a broker's id: a broker has answered at the address that the id encodes.
         None if !may_be_producer_id || offset_id_error.code().is_some() => {
             return Err(offset_id_error.into());
         }
@@ -438,8 +438,8 @@ async fn find_by_any_id(
             message.stored_ms(),
         )
     });
-    // If nothing was found and a broker could not read its archive, the message may be there, so report that. Other
-    // failures are expected when searching many topics: the account may not be allowed to read them all.
+    // If nothing was found and a broker could not read its archive, the message may be there, so report that broker's
+    // error. Other failures are expected when searching many topics: the account may not be allowed to read them all.
     let mut failed = failed.into_iter().filter_map(Result::err);
     if first.is_none()
         && let Some(outage) =
@@ -595,8 +595,8 @@ async fn by_unique_key(cx: &Context, args: &QueryMsgByUniqueKeyArgs) -> Outcome 
     if member.is_some() {
         refuse_display_options(&args.display)?;
     }
-    // If no cluster or period has to be checked, have the consumer process the message by its id, without looking it up
-    // here.
+    // Without a cluster or period to check, the message need not be looked up here: the broker finds it by its id, and
+    // passes it to the consumer.
     if let Some(member) = member
         && !has_cluster_or_period
     {

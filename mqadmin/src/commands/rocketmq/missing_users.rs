@@ -8,7 +8,7 @@ use crate::connection::context::{BrokerAddress, Context};
 use crate::failure::cause::is_denied;
 use crate::output::text;
 
-/// Short, because the old master may be dead, and must not delay the election.
+/// The timeout for reading a member's users. It is short, so that a dead master does not delay the election.
 const TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_NAMED_USERS: usize = 10;
 

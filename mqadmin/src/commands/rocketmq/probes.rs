@@ -123,7 +123,7 @@ async fn start_producer(cx: &Context) -> Result<Producer, Failure> {
         .await?)
 }
 
-/// The broker's queues of the built-in topic that is named after it.
+/// Each broker has a built-in topic with the broker's name. Returns that topic's queues at this broker.
 async fn broker_topic_queues(
     producer: &Producer,
     broker: &str,

@@ -108,8 +108,8 @@ pub(crate) async fn progress(cx: &Context, args: &ConsumerProgressArgs) -> Outco
     pop_queues.retain(|row| {
         row.waiting + row.in_flight > 0 || !row.queue.topic.starts_with(name::RETRY_PREFIX)
     });
-    // A queue in receive mode has no single consumer offset. The broker reports `end - lag`, so that RocketMQ's tools
-    // compute the right lag. Show the oldest unacknowledged offset instead.
+    // A queue in receive mode has no single consumer offset. In its place the broker reports the maximum offset minus
+    // the lag, so that RocketMQ's tools compute the right lag. Show the oldest unacknowledged offset instead.
     let oldest_unacked =
         BTreeMap::from_iter(pop_queues.iter().map(|row| (&row.queue, row.oldest_offset)));
     let queues: Vec<_> = stats

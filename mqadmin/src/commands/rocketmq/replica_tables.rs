@@ -24,8 +24,9 @@ struct Replica<'a> {
     bytes_per_second: i64,
 }
 
-/// A master knows its slaves only by the ephemeral ports of their connections, so its list of slaves cannot be matched
-/// with the slaves' own reports. The master's list is used only if no slave has answered.
+/// The table of `broker replicas`. Its rows come from the slaves' own reports, or from the masters' lists of slaves if
+/// no slave has answered. The two sources cannot be merged, because a master knows its slaves only by their
+/// connections' ephemeral ports.
 pub(super) fn replicas(brokers: &[(&str, HaRuntimeInfo)]) -> Report {
     let (mut report, mut rows) = (Report::default(), Vec::new());
     for (master, info) in brokers.iter().filter(|(_, info)| info.master) {

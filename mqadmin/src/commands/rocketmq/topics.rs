@@ -555,7 +555,7 @@ async fn update_order_config(cx: &Context, args: &UpdateOrderConfArgs) -> Outcom
             check_queues(cx, topic, conf).await?;
             // `true` replaces the whole configuration instead of merging into it.
             cx.admin.set_order_config(topic, conf, true).await?;
-            // Read the value back, because the servers may store an adjusted one.
+            // Read the value back, because the name servers may adjust it before they store it.
             let stored = cx.admin.order_config(topic).await?;
             Ok(match stored.filter(|stored| !cx.dry_run && stored != conf) {
                 None => Report::done(format!("update orderConf success. topic=[{topic}], orderConf=[{conf}]")),

@@ -144,8 +144,9 @@ struct CopyUserArgs {
     usernames: Option<List>,
 }
 
-/// Applies a change of users at the targeted brokers, and reports those that miss it. Slaves get the change directly,
-/// because RocketMQ and older mini-MQ releases do not replicate users. `operation` names the change in the output.
+/// Applies a change of users at the targeted brokers, and reports the brokers that it does not reach. Slaves get the
+/// change directly, because RocketMQ and older mini-MQ releases do not replicate users. `operation` names the change in
+/// the output.
 pub(crate) async fn change_everywhere(
     cx: &Context,
     target: &Target,
@@ -188,8 +189,9 @@ async fn absent_warnings(cx: &Context, target: &Target) -> Vec<String> {
     absent.into_iter().flatten().map(warning).collect()
 }
 
-/// Called before a deletion. Fails if every targeted broker says that `what` does not exist. As in RocketMQ, brokers
-/// report success for deleting something that does not exist, so a misspelt name would seem to have revoked a right.
+/// Fails if every targeted broker says that `what` does not exist. Call this before a deletion: as in RocketMQ, brokers
+/// report success even if there is nothing to delete. An operator who misspells a name would then believe that a right
+/// is revoked.
 pub(crate) async fn check_exists(
     cx: &Context,
     target: &Target,

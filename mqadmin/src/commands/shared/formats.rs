@@ -131,8 +131,8 @@ impl Charset {
         self.line_with_broker(&message.queue().broker_name, message, with_body)
     }
 
-    /// As [`line`](Self::line), with the broker name given. A message that was looked up instead of pulled has no
-    /// broker name.
+    /// As [`line`](Self::line), but the caller supplies the broker name. A message carries that name only if it was
+    /// pulled, not if it was looked up.
     pub(crate) fn line_with_broker(
         self,
         broker: &str,

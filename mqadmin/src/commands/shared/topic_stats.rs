@@ -32,7 +32,7 @@ struct TopArgs {
     max: usize,
 }
 
-/// Includes retry, dead-letter and system topics, since they take disk space too.
+/// The ranking includes retry, dead-letter and system topics, since they take disk space too.
 async fn top(cx: &Context, args: &TopArgs) -> Outcome {
     cx.record_all_unreached_sets(Needs::AnyMember).await?;
     let names = cx.admin.topics().await?;
@@ -123,7 +123,7 @@ fn unlisted_bytes(totals: &BTreeMap<String, TopicTotal>, sets: &[SetForecast]) -
 /// and ordering by size falls back to the message count.
 pub(crate) async fn list_topics(cx: &Context, names: &[String], order: Order) -> Outcome {
     cx.record_all_unreached_sets(Needs::AnyMember).await?;
-    // The timeout for the whole query is long, because each request has a timeout of its own.
+    // The whole query may take an hour. It needs no tighter limit, because each request has its own timeout.
     let (mut list, mut failures) = topics(cx, names, order, Duration::from_secs(3600)).await;
     // All brokers have answered, yet some topics have no stats: name servers list all topics, while brokers report only
     // those that the user may see.
