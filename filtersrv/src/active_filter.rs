@@ -21,7 +21,7 @@ const FAST_THRESHOLD: (u32, Duration) = (16, Duration::from_micros(500));
 /// After this many consecutive failures, a filter is reported as failing.
 const FAILING_THRESHOLD: u64 = 20;
 /// A queue counts as blocked for this long after a second pull has failed at the same message. Consumers retry within
-/// seconds.
+/// seconds, so a lasting block is always noticed.
 const BLOCKED_WINDOW: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -36,7 +36,7 @@ impl fmt::Display for FilterKey {
     }
 }
 
-/// The instance of a filter. Locked while it processes messages.
+/// Holds a filter's instance between batches. It is locked while a batch runs.
 pub(crate) type InstanceSlot = Arc<tokio::sync::Mutex<Option<Instance>>>;
 
 #[derive(Debug, Default)]

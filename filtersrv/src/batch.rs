@@ -2,10 +2,10 @@
 //! later batch if a limit is reached. Each filter processes one batch at a time. Kept messages are unmodified slices of
 //! the broker's answer.
 //!
-//! Filters run on a limited pool of blocking threads. But handing a batch to another thread and back takes many times
-//! longer than an ordinary filter needs. So a filter that has been fast runs inline on the connection's task, with a
-//! time limit so short that other connections do not notice. If a batch exceeds that limit, its remaining messages and
-//! the filter's next batches run on the pool.
+//! Filters normally run on a limited pool of blocking threads. But handing a batch to another thread and back takes
+//! many times longer than an ordinary filter needs. So a filter that has been fast runs inline on the connection's
+//! task, with a time limit so short that other connections do not notice. If a batch exceeds that limit, its remaining
+//! messages and the filter's next batches run on the pool.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -42,8 +42,8 @@ pub(crate) enum BatchEnd {
     AllDecided,
     /// The time was used up, or enough messages are kept. The messages from this queue offset on are undecided.
     Undecided(i64),
-    /// The filter failed on the message at this queue offset, and the error policy is `fail`. Or the filter does not
-    /// start.
+    /// The filter failed on the message at this queue offset, and the error policy is `fail`. Also used if the filter
+    /// could not be started.
     Failed {
         offset: i64,
         reason: String,
@@ -288,7 +288,8 @@ fn evaluate_records(
     BatchEnd::AllDecided
 }
 
-/// If the verdict ends the batch, returns how.
+/// Counts one message's verdict, and applies the error policy if the filter has failed. Returns `Some` if the batch
+/// must end here.
 fn record_verdict(
     filter: &ActiveFilter,
     progress: &mut BatchProgress<'_>,

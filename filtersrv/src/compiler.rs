@@ -111,8 +111,8 @@ impl Compiler {
             .take_cached(hash)
             .or_else(|| self.engine.find(&hash).map(Ok))
         {
-            // Put a compiled module back into the cache, as the most recently used. An error stays out, so it is
-            // reported only once.
+            // Put a compiled module back into the cache, as the most recently used. A cached error is not put back, so
+            // the next request compiles the module again.
             if compiled.is_ok() {
                 compilations.cache(hash, compiled.clone());
             }

@@ -296,7 +296,7 @@ impl FiltersrvConfig {
         }
     }
 
-    /// The settings for ACL 2.0. `None` if it is off.
+    /// The settings for ACL 2.0, which checks requests against the broker's users. `None` if it is off.
     pub(crate) fn user_settings(&self) -> Result<Option<UserSettings>, Invalid> {
         if self.authorization_enabled && !self.authentication_enabled {
             return Err(Invalid::new(

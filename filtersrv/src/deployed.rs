@@ -1,8 +1,8 @@
 //! Handles the broker's requests for deployed filters. `LOAD_FILTER` compiles and starts a filter, and `JUDGE_MESSAGES`
-//! asks which of some messages it keeps.
+//! carries messages and asks which of them the filter keeps.
 //!
-//! These requests arrive only over the connection that this filter server has opened to its broker. If a filter is
-//! unknown here, the broker loads it again.
+//! These requests arrive only over the connection that this filter server has opened to its broker. If this server does
+//! not know a filter, the broker sends `LOAD_FILTER` again.
 
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -32,8 +32,8 @@ const WRONG_PARAMETERS: &str = "it does not start with these parameters (-1 stan
 /// The longest wait for a compilation. The broker gives up after 12 s, which leaves 2 s for transferring a large module
 /// on a busy machine.
 const MAX_COMPILE_WAIT: Duration = Duration::from_secs(10);
-/// Loading a filter may take this multiple of `filterCompileWait`. The wait is longer than for an upload, because the
-/// `mqadmin` of earlier releases does not try again after a timeout.
+/// `LOAD_FILTER` waits this many times as long for the compiler as a consumer's upload does (`filterCompileWait`),
+/// because the `mqadmin` of earlier releases does not try again after a timeout.
 const DEPLOY_WAIT_FACTOR: u32 = 3;
 
 #[derive(Default)]

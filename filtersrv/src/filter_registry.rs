@@ -11,8 +11,8 @@ use minimq_filter_engine::{Filter, FilterHash};
 
 use crate::active_filter::{ActiveFilter, FilterKey};
 
-/// Consumers upload their filter every 30 s. When `choose` picks a filter for a connection without an upload, it
-/// ignores the filters that nobody has uploaded for this long.
+/// Consumers upload their filter every 30 s. A filter that nobody has uploaded for this long is outdated, and no longer
+/// counts as a disagreement within its group.
 const RECENT_UPLOAD_WINDOW: Duration = Duration::from_secs(60);
 /// A filter's instance is dropped when it is unused for this long. The compiled filter stays.
 const INSTANCE_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -80,8 +80,8 @@ impl FilterRegistry {
         }
     }
 
-    /// Handles an upload that changes nothing. Either its filter is already in use, or the upload has the checksum 0
-    /// while the connection already has a filter. RocketMQ ignores such uploads too. Returns `false` if the upload must
+    /// Handles an upload that needs no compiling: a filter that is already in use is only refreshed. An upload with the
+    /// checksum 0 is ignored if the connection already has a filter, as in RocketMQ. Returns `false` if the upload must
     /// be compiled and installed.
     pub(crate) fn refresh_if_known(&mut self, info: &UploadInfo, now: Instant) -> bool {
         let Some(entry) = self.entries.get_mut(&info.key) else {

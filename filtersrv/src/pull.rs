@@ -109,8 +109,8 @@ impl PullProgress {
         self.answer(response::PULL_RETRY_IMMEDIATELY, Vec::new())
     }
 
-    /// Returns `failed`, unless the filter has already dropped messages. In that case the consumer is told to pull
-    /// again from the offset after those messages, so that the progress is not lost.
+    /// Returns `failed`, unless the filter has already dropped messages during this pull. In that case the consumer is
+    /// told to pull again from the offset after those messages, so that the progress is not lost.
     fn retry_if_progressed_or(&self, failed: Answer) -> Answer {
         if self.progressed() {
             self.retry_immediately()
@@ -120,7 +120,8 @@ impl PullProgress {
     }
 }
 
-/// `disconnected` is cancelled when the connection closes.
+/// Starts a task that serves the pull. The task ends without an answer if `disconnected` is cancelled, which means that
+/// the connection has closed.
 pub(crate) fn pull(
     state: &Arc<State>,
     disconnected: &CancellationToken,
@@ -141,7 +142,8 @@ pub(crate) fn pull(
     let responder = answers.later(id);
     let (state, disconnected) = (state.clone(), disconnected.clone());
     tokio::spawn(async move {
-        // The broker sees only this server's account, so a revocation of the consumer's rights must be watched here.
+        // The broker sees only this server's account. So this server itself must end the pull if the consumer's rights
+        // are revoked meanwhile.
         let key = pull.key.clone();
         let needed = AccessLevel::Consume.on_both(&key.group, &key.topic);
         tokio::select! {
@@ -264,7 +266,7 @@ async fn ready_filter(state: &State, pull: &Pull) -> Result<Arc<ActiveFilter>, A
 }
 
 /// Whether the pull must use a filter that was uploaded on its own connection, and not the filter of another member of
-/// the group. That is required in a broadcasting group.
+/// the group. Members of a broadcasting group must, because each of them gets every message and may filter differently.
 async fn needs_own_filter(state: &State, pull: &Pull) -> bool {
     if pull.requires_own_filter {
         return true;
@@ -281,8 +283,8 @@ async fn needs_own_filter(state: &State, pull: &Pull) -> bool {
     has_uploaded || may_broadcast(state, &pull.key.group).await
 }
 
-/// Asks the broker whether the group broadcasts. After an error, assumes that it does. Only the broker knows, because
-/// RocketMQ's consumers report their mode to the broker before each filter upload, and never to this server.
+/// Asks the broker whether the group broadcasts. After an error, assumes that it does. RocketMQ's consumers never
+/// report their mode to this server, but they report it to the broker before each filter upload.
 async fn may_broadcast(state: &State, group: &str) -> bool {
     let header = GetConsumerConnectionListRequest {
         consumer_group: group,
@@ -455,7 +457,7 @@ async fn handle_broker_answer(
     (offsets.min, offsets.max) = (header.min_offset, header.max_offset);
     if code != response::SUCCESS {
         // The broker has no messages. If earlier rounds dropped some, report that progress first. The consumer's next
-        // pull will then get the broker's answer.
+        // pull will then get the broker's response code.
         return Step::Answer(if offsets.progressed() {
             offsets.retry_immediately()
         } else {
@@ -536,7 +538,7 @@ fn broker_request(
 ) -> Command {
     let as_consumer_group = state.config.pull_as_own_group;
     // Commit the consumer's offset only in the first round, and only when pulling in the name of the consumer's group.
-    // Otherwise it would be committed for `FILTERSRV_CONSUMER_GROUP`.
+    // A pull in the name of `FILTERSRV_CONSUMER_GROUP` would commit it for the wrong group.
     let commit = pull
         .commit_offset
         .filter(|_| is_first_round && as_consumer_group);

@@ -19,7 +19,7 @@ use crate::state::State;
 
 /// Time limit for connecting, and for receiving the response headers.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// Time limit for one module.
+/// Time limit for the whole download of one module.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) struct Repository {
@@ -113,7 +113,8 @@ impl Repository {
         }
     }
 
-    /// Returns the module's new `ETag` and `Last-Modified`, or `None` if the module is unchanged.
+    /// Fetches the module of class `name`, compiles it, and puts it in use for each topic and group in `keys`. Returns
+    /// its new `ETag` and `Last-Modified`, or `None` if it is unchanged.
     async fn fetch_and_install(
         self: &Arc<Self>,
         state: &State,
@@ -260,7 +261,8 @@ fn certificates(path: &Path) -> io::Result<Vec<Certificate<'static>>> {
     Ok(all)
 }
 
-/// Triggers a fetch if the name is new. The error is the text for the consumer.
+/// Registers the class name of a consumer's group, and triggers a fetch if the group had none yet. The error is the
+/// text for the consumer.
 pub(crate) fn register_class(state: &State, key: &FilterKey, name: &str) -> Result<(), String> {
     if !is_class_name(name) {
         return Err(format!(

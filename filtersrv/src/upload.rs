@@ -133,9 +133,9 @@ async fn process_upload(state: &State, upload: Upload, responder: Responder) {
     };
     let is_already_installed = {
         let mut registry = state.registry.lock();
-        // Skip a closed connection. The registry drops a connection's uploads when the connection closes, so an upload
-        // that is registered later would never be dropped. There is no race: a connection is marked as closed before
-        // that cleanup takes this lock.
+        // Skip a closed connection. The registry drops a connection's uploads when the connection closes, so one that
+        // is recorded after that would never be dropped. There is no race: a connection is marked as closed before that
+        // cleanup takes this lock.
         !upload.connection.is_closed() && registry.refresh_if_known(&info, Instant::now())
     };
     if is_already_installed {

@@ -56,7 +56,7 @@ impl Instance {
         });
         let ticks = store.data_mut().time.begin_call();
         store.set_epoch_deadline(ticks);
-        // The deadline is enforced only while such a guard exists.
+        // The deadline is enforced only while this guard keeps the engine's timer running.
         let _ticker_guard = engine.ticker.keep_ticking();
         let filter = initialise(compiled, &mut store);
         store.data_mut().end_call();
@@ -229,7 +229,8 @@ fn release_unallocated_memory(store: &mut Store<Host>) {
     }
 }
 
-/// The filter's error text applies only if the filter has returned an error, and not to a later trap or timeout.
+/// Takes the text that the filter gave for its error. The text applies only if the filter then returned an error code,
+/// not if it trapped or timed out.
 fn take_error_text(failure: &Failure, host: &mut Host) -> Option<String> {
     host.error_text
         .take_if(|_| matches!(failure, Failure::Guest(_)))
@@ -259,8 +260,8 @@ fn classify_failure(error: &wasmtime::Error, host: &mut Host) -> Failure {
 }
 
 impl Filter {
-    /// Creates an instance and runs the start function, `_initialize` and `init`. `deployment` is `None` for a filter
-    /// that a consumer has uploaded.
+    /// Creates an instance and runs the module's start function, then its exports `_initialize` and `init`.
+    /// `deployment` is `None` for a filter that a consumer has uploaded.
     pub fn instantiate_in(
         self: &Arc<Self>,
         context: FilterContext,

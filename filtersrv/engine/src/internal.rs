@@ -37,7 +37,7 @@ pub fn reads_bodies(filter: &Filter) -> bool {
     imports.any(|import| abi::reads_body(import.name()))
 }
 
-/// Like [`Filter::instantiate_in`], but an error also carries the message that the filter gave for it.
+/// Like [`Filter::instantiate_in`], but an error also carries the filter's own explanation.
 pub fn instantiate(
     filter: &Arc<Filter>,
     context: FilterContext,
@@ -47,7 +47,7 @@ pub fn instantiate(
 }
 
 /// Returns whether the filter keeps `message`. Unlike [`Batch::run`], retries once after a timeout, and an error also
-/// carries the message that the filter gave for it.
+/// carries the filter's own explanation.
 pub fn run(batch: &mut Batch<'_>, message: &MessageView) -> Result<bool, Explained<Failure>> {
     batch
         .run_with_retry(message)

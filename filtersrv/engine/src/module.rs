@@ -112,8 +112,8 @@ pub(crate) fn validate(module: &[u8], config: &EngineConfig) -> Result<(), Compi
     if Parser::is_component(module) {
         return Err(CompileError::Component);
     }
-    // Report an exceeded limit at once, because validating an oversized module may be slow. But if `check_limits` could
-    // not parse the module, validate first. Validation gives a better message if the cause is an unsupported feature.
+    // Report an exceeded limit at once, because validating an oversized module may be slow. If `check_limits` could not
+    // parse the module, hold that error back: validation gives a better one if the cause is an unsupported feature.
     let limits_checked = check_limits(module, config);
     if let Err(limit @ CompileError::Limit { .. }) = limits_checked {
         return Err(limit);

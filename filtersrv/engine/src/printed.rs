@@ -13,7 +13,8 @@ pub(crate) enum Stream {
 }
 
 impl Stream {
-    /// With the level `PANIC_TEXT`, the host reports the line as the cause if the filter then traps.
+    /// The log level of a line. If the filter traps after a line of the level `PANIC_TEXT`, the host reports that line
+    /// as the cause.
     pub(crate) fn level_of(self, line: &[u8]) -> i32 {
         match self {
             Self::Stdout => abi::INFO,

@@ -3,7 +3,7 @@
 
 use minimq_protocol::properties::{NAME_SEPARATOR, PAIR_SEPARATOR};
 
-/// Memory for up to this many properties is kept for the next message.
+/// The index keeps its allocation for the next message, unless it has room for more properties than this.
 const MAX_RETAINED_CAPACITY: usize = 256;
 
 /// The byte ranges of a property's name and value in the encoded text, which is shorter than 64 KiB.

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::{self, Thread};
 use std::time::Duration;
 
-/// Length of an epoch.
+/// The interval at which the epoch is incremented.
 pub(crate) const TICK: Duration = Duration::from_millis(1);
 /// After waking, the thread ticks at least this many times before it parks again. Waking it for each of many short
 /// filter runs would cost more than these ticks.

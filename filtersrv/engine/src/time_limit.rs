@@ -92,8 +92,8 @@ impl TimeLimit {
     ///
     /// For example, the limit is 10 ms, and a call is first checked 50 ms after `begin`. It has run for at least 10 ms,
     /// so earlier calls have used at most 40. If the thread has used 47 ms of CPU time, this call has used at least 7
-    /// ms, and gets about 3 ms more. On a busy machine the first bound may stay at 0, and the second one then ends an
-    /// endless call.
+    /// ms, and gets about 3 ms more. On a busy machine the first bound may stay at 0, but the second keeps growing, so
+    /// an endless call is still stopped.
     fn remaining_ticks(&mut self, elapsed: Duration, cpu_now: Duration) -> Option<u64> {
         // The CPU time of earlier calls is unknown, but cannot exceed the wall-clock time before this call began.
         let max_cpu_of_earlier_calls = elapsed.saturating_sub(self.min_call_duration);

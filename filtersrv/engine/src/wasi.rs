@@ -45,8 +45,8 @@ const BAD_ADDRESS: i32 = 21;
 /// The constant value of every clock. It is not 0, because Go's runtime would refuse to start.
 const FIXED_TIME_NANOS: u64 = 1_000_000_000;
 
-/// Limits of one `fd_write`. A host function cannot be interrupted, so beyond these limits the guest sees a short
-/// write, and calls again with the rest.
+/// Limits of one `fd_write`. They keep the call short, because a host function cannot be interrupted. A guest that
+/// exceeds them sees a short write, and calls again with the rest.
 const MAX_BUFFERS: i32 = 64;
 const MAX_WRITE: usize = 16 << 10;
 

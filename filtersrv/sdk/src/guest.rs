@@ -1,4 +1,4 @@
-//! Messages inside of a WebAssembly module: each method calls a function of ABI 1.
+//! `Message` as built for WebAssembly. Each method calls a function that the filter server provides (ABI 1).
 
 use alloc::string::String;
 use alloc::vec::Vec;

@@ -1,4 +1,4 @@
-//! Not for users: what the code of `#[filter]` and `#[init]` calls. It may change in any release.
+//! Helpers for the code that `#[filter]` and `#[init]` generate. They are not for users, and may change in any release.
 
 use alloc::string::String;
 use core::fmt::{self, Write};
@@ -10,13 +10,14 @@ const MAX_ERROR_TEXT: usize = 1024;
 
 /// What a filter function has returned.
 ///
-/// One trait cannot cover both [`crate::Error`], which has codes, and every `Display` type. So `into_code` exists
-/// twice, and the compiler prefers the inherent method where it applies.
+/// A single trait cannot be implemented both for results with [`crate::Error`], which has codes, and for results with
+/// any `Display` error. So `into_code` exists twice: here and in `DisplayResult`. Where both apply, the compiler
+/// prefers this type's own method.
 #[derive(Debug)]
 pub struct Returned<T>(pub T);
 
 impl<T: Verdict> Returned<T> {
-    /// The number for the filter server.
+    /// The code that the filter returns to the server.
     pub fn into_code(self) -> i32 {
         self.0.answer()
     }
@@ -24,7 +25,7 @@ impl<T: Verdict> Returned<T> {
 
 /// A result whose error has only a text.
 pub trait DisplayResult {
-    /// The number for the filter server, which also gets the text of an error.
+    /// The code that the filter returns to the server. For an error, also passes its text to the server.
     fn into_code(self) -> i32;
 }
 

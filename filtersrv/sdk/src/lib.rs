@@ -57,14 +57,14 @@ pub use source::Message;
 #[cfg(target_arch = "wasm32")]
 pub use source::report_panics;
 
-/// A text of a message: a `&str` with the feature `borrowed-texts`, else a `String`.
+/// A message's topic, property or other text: a `&str` with the feature `borrowed-texts`, else a `String`.
 #[cfg(feature = "borrowed-texts")]
 pub type Text<'m> = &'m str;
-/// A text of a message: a `&str` with the feature `borrowed-texts`, else a `String`.
+/// A message's topic, property or other text: a `&str` with the feature `borrowed-texts`, else a `String`.
 #[cfg(not(feature = "borrowed-texts"))]
 pub type Text<'m> = String;
 
-/// Texts that were returned as `&str`. They live as long as their message.
+/// Owns the strings that a message has lent out as `&str`, so that they live as long as the message.
 #[derive(Debug, Default)]
 struct Texts(#[cfg(feature = "borrowed-texts")] core::cell::RefCell<Vec<String>>);
 
@@ -85,7 +85,7 @@ impl Texts {
     }
 }
 
-/// The result for an error that has only a text. The codes of [`Error::Own`] count down from it.
+/// The code that the filter returns for an error that has only a text. `Own(n)` is returned as this code minus `n`.
 const NO_CODE: i32 = -100;
 
 /// Why a value is not available, or why the filter cannot decide.
@@ -186,7 +186,7 @@ pub enum Level {
     Debug,
 }
 
-// Selectors of ABI 1.
+// The numbers (*selectors*) by which a filter asks the server for each text of a message, in ABI 1.
 const TOPIC: i32 = 0;
 const GROUP: i32 = 1;
 const TAGS: i32 = 2;

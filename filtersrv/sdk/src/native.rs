@@ -34,7 +34,7 @@ impl Message {
         }
     }
 
-    /// Adds a property; `TAGS`, `KEYS` and `UNIQ_KEY` are those of RocketMQ.
+    /// Adds a property. `TAGS`, `KEYS` and `UNIQ_KEY` set the message's tags, keys and id.
     #[must_use]
     pub fn with_property(mut self, name: &str, value: &str) -> Self {
         self.properties.push((name.to_string(), value.to_string()));
@@ -69,8 +69,8 @@ impl Message {
         self
     }
 
-    /// Sets a number by its selector of ABI 1 (0 queue id, 1 queue offset, 2 physical offset, 3 born ms,
-    /// 4 stored ms, 5 flag, 6 sys flag, 7 reconsume times, 10 body CRC, 11 prepared offset, 12 record size).
+    /// Sets the numeric field that `which` selects (0 queue id, 1 queue offset, 2 physical offset, 3 born ms, 4 stored
+    /// ms, 5 flag, 6 sys flag, 7 reconsume times, 10 body CRC, 11 prepared offset, 12 record size).
     ///
     /// # Panics
     /// If `which` is greater than 12.

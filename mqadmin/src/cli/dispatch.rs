@@ -1,5 +1,6 @@
-//! Resolves a command line to a command. A flat name may be typed as two words, so the options can decide:
-//! `topic create Orders` is the verb, while `topic create -t Orders` is the flat command `updateTopic`.
+//! Resolves a command line to a command. A flat name may be typed as two words, and then looks like a noun and a verb.
+//! The rest of the line decides which is meant: `topic create Orders` is the verb, while `topic create -t Orders` is
+//! the flat command `updateTopic`.
 
 use std::io::IsTerminal;
 
@@ -13,7 +14,7 @@ use crate::syntax::command::{CommandSpec, Mode, is_command_specific};
 use crate::syntax::parse::parse;
 use crate::syntax::rocketmq_spellings::normalise;
 
-/// Groups of words that mean the same verb, as other tools spell it.
+/// Groups of words that all select the same verb. They include the words that other tools use.
 pub(crate) const SYNONYMS: &[&[&str]] = &[
     &["list", "ls"],
     &[
@@ -49,8 +50,8 @@ impl Invocation<'_> {
     /// The command's clap parser. Its help normally hides the options that all commands share.
     pub(crate) fn parser(&self) -> Command {
         let parser = self.spec.to_clap_as(&self.name);
-        // Show the shared options after all in two cases: scripts written for RocketMQ read the help of flat commands,
-        // and `context add` (`SavesCredentials`) exists to save these options.
+        // The shared options stay visible in two cases. Scripts written for RocketMQ read the help of flat commands,
+        // and expect them there. And `context add` (`SavesCredentials`) exists to save these options.
         let is_for_script = !self.name.contains(' ') && !std::io::stdout().is_terminal();
         if is_for_script || self.spec.run.mode() == Mode::SavesCredentials {
             return parser;
@@ -119,13 +120,13 @@ pub(crate) fn resolve(line: &[String]) -> Option<Invocation<'_>> {
     else {
         return Some(verb);
     };
-    // If both readings are possible and the flat command accepts the line, it wins: scripts rely on that.
+    // If both readings are possible and the flat command accepts the line, it wins, so that old scripts still work.
     if flat.check_syntax().is_ok() {
         return Some(flat);
     }
-    // The verb wins if it accepts the line. If both readings reject the line, one error must be chosen. The verb's
-    // error is shown if a positional name follows. It is also shown if the verb was typed exactly, unless that error is
-    // an unknown argument.
+    // The verb wins if it accepts the line. If it rejects the line too, the winner only decides which error the user
+    // sees. The verb then wins if a name follows it, as in `topic create Orders`. It also wins if it was typed by its
+    // exact name, unless its error is an unknown argument.
     let is_exact = verb
         .spec
         .name

@@ -25,8 +25,8 @@ enum Suggestion {
     Command(&'static str),
 }
 
-/// Each suggestion, with the typed words that trigger it. Unlike the words in `SYNONYMS`, these are ambiguous, so their
-/// command is suggested instead of run.
+/// Each suggestion, with the typed words that trigger it. A word in `SYNONYMS` runs its command. These words are
+/// ambiguous, so they only produce a suggestion.
 const RELATED: &[(Suggestion, &[&str])] = &[
     (
         Suggestion::Verb("list"),

@@ -5,7 +5,7 @@ use minimq_protocol::body::ClusterInfo;
 use crate::connection::context::Context;
 use crate::queries::cluster::ClusterState;
 
-/// The id that all commands give their argument for a broker.
+/// The clap id of the argument that names a broker. It is the same in all commands.
 pub(super) const BROKER_ARGUMENT: &str = "broker";
 
 /// If `name` is the name of a node, returns the address of that node's broker.
@@ -14,7 +14,8 @@ pub(super) async fn broker_of_named_node(
     clusters: &ClusterInfo,
     name: &str,
 ) -> Option<String> {
-    // A node that does not use the default port is named by the address of its name server.
+    // A node's name has a colon only if the node does not use the default port. The name is then the address of its
+    // name server.
     let may_be_node = if name.contains(':') {
         cx.admin.name_servers().iter().any(|addr| addr == name)
     } else {

@@ -26,7 +26,7 @@ use crate::syntax::command::{
 use crate::syntax::parse::parse;
 use crate::syntax::rocketmq_spellings::normalise;
 
-/// Exit status if something could not be done.
+/// Exit status if a command has done only part of its work, for example because a set was unreached.
 const EXIT_INCOMPLETE: u8 = 4;
 
 /// Runs `mqadmin` with these arguments. Returns the exit status.
@@ -123,7 +123,7 @@ fn help_for(words: &[String]) -> u8 {
 }
 
 /// Parses the options, asks for confirmation if needed, runs the command and prints its report. A command that was
-/// typed by its RocketMQ name keeps RocketMQ's wording and gets no `precheck`.
+/// typed by its RocketMQ name keeps RocketMQ's wording and gets no dry run (`precheck`) before the confirmation.
 fn confirm_and_run(call: &Invocation<'_>, leading: &[String], is_rocketmq_style: bool) -> Outcome {
     let (spec, parser) = (call.spec, call.parser());
     let line = normalise(&parser, &[leading, call.words].concat());
@@ -278,7 +278,7 @@ fn execute(
             warn(&format!("mqadmin {name}: warning: {master} has no slave in sync, so the change is on that broker \
                            only"));
         }
-        // "Not found" is not certain while a set is unreached.
+        // A missing topic or group may exist on an unreached set, so report "not found" as inconclusive.
         outcome.map_err(|failure| if unreached.is_empty() { failure } else { failure.into_inconclusive() })
     });
     // Do not wait for threads that read standard input.

@@ -22,7 +22,7 @@ const EXEMPT: &[&str] = &[
     "mqadmin/src/syntax/rocketmq_spellings.rs",
     "mqadmin/src/cli/command_list.rs",
     "mqadmin/src/cli/dispatch/advice.rs",
-    // The name of a field in a request.
+    // This file uses a flat name as the name of a request's field.
     "broker/src/requests/outgoing/peers.rs",
 ];
 
@@ -119,7 +119,7 @@ fn is_known(advice: &str) -> bool {
 fn outdated_names(text: &str) -> Vec<String> {
     let is_in_word = |letter: char| letter.is_alphanumeric() || "-_/".contains(letter);
     let mut found = Vec::new();
-    // `status` is meant to be used without a noun, like `top` and `console`.
+    // `status` has a noun-verb form too, but is meant to be used without a noun, like `top` and `console`.
     for name in all().map(|spec| spec.name).filter(|name| *name != "status") {
         // A lower-case name such as `send` is also an ordinary word, so it counts only after `mqadmin `.
         let is_ordinary_word = name == name.to_lowercase();
