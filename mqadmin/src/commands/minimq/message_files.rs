@@ -75,7 +75,7 @@ pub(crate) fn read_whole(path: &str, max_bytes: u64) -> Result<Vec<u8>, Failure>
     Ok(bytes)
 }
 
-/// The lines of a text that are not blank.
+/// Reads a file line by line, and skips blank lines.
 pub(crate) struct Lines {
     input: Box<dyn BufRead>,
     number: u64,
@@ -109,8 +109,8 @@ impl Lines {
                 )));
             }
             line.pop_if(|last| *last == b'\r');
-            // A first and only line with carriage returns means that they end the lines, as in some spreadsheet exports
-            // on Macs. Split the text there, and start again.
+            // If the whole input is one line that contains carriage returns, those are its line endings, as in some
+            // spreadsheet exports on Macs. Split the text at them, and start again.
             if !has_newline && self.number == 1 && line.contains(&b'\r') {
                 let lines = line.split(|byte| *byte == b'\r').collect::<Vec<_>>();
                 self.input = Box::new(Cursor::new(lines.join(&b'\n')));
@@ -172,8 +172,8 @@ impl MessageSpec {
                 }
             }
         }
-        // Only a message that `consume` exported has `stored`. It has already been delayed, so drop its delay: a second
-        // delay would let later messages overtake it.
+        // Only a message that `consume` exported has `stored`. Such a message has already been delivered once, so drop
+        // its delay: a second delay would let later messages overtake it.
         if object.contains_key("stored") {
             spec.delay_level = 0;
             spec.properties.retain(|(name, _)| !is_timer_property(name));

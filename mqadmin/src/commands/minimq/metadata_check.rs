@@ -1,6 +1,6 @@
 //! Validates the input file of `mqadmin importMetadata` before anything is changed. The protocol's JSON parser is as
 //! lenient as RocketMQ's: it skips unknown fields, truncates fractions, and uses the default for an unknown enum value.
-//! So the parsed entries are serialized again and compared with the file.
+//! To notice such silent changes, this module serializes the parsed entries again and compares them with the file.
 
 use std::collections::{BTreeMap, BTreeSet};
 

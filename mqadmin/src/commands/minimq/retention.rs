@@ -159,7 +159,8 @@ pub(crate) async fn purge(cx: &Context, args: &PurgeTopicArgs) -> Outcome {
     }
     let now = text::now_ms();
     let until = before.unwrap_or(now).min(now);
-    // The suggested retry has an absolute time, so that running it later purges no newer messages.
+    // If a set is unreached, the report suggests this command. It has an absolute time, so that running it later purges
+    // no newer messages.
     cx.reach.set_retry_command(&format!(
         "topic purge {topic} --before {until}{}",
         args.target.as_option()
@@ -363,9 +364,9 @@ async fn verify(cx: &Context, args: &ArchivesArgs) -> Outcome {
     Ok(report.with_json(json.into()).with_failures(failures))
 }
 
-/// Makes the broker the owner of its archive, as is needed after a restore. The answer has three counts of segments.
-/// `added` ones are now in use, `dropped` ones no longer exist, and `abandoned` ones were written later by the former
-/// owner and are left out.
+/// Makes the broker the owner of its archive, as is needed after a restore. The answer counts segments: the broker now
+/// uses the `added` ones, and no longer finds the `dropped` ones. It does not serve the `abandoned` ones, which the
+/// former owner wrote after the last segment that this broker knows.
 async fn adopt(cx: &Context, args: &MasterArgs) -> Outcome {
     let addr = cx.broker_addr(&args.broker).await?;
     let adopted = cx.admin.adopt_archive(&addr).await?;

@@ -204,8 +204,8 @@ async fn check_delay_level(cx: &Context, level: i32) -> Result<(), Failure> {
     }
 }
 
-/// Whether the topic does not exist, or is known to lack a setting at one of its brokers. Other errors are ignored,
-/// because a sending account may not be allowed to read settings.
+/// Whether the topic does not exist, or `has_setting` is false at one of its brokers. A failure to read the settings is
+/// ignored, because a producer's account may not be allowed to read them.
 async fn topic_lacks_setting(
     cx: &Context,
     topic: &str,
@@ -298,7 +298,8 @@ async fn send(cx: &Context, args: &SendArgs) -> Outcome {
         return dry_run_report(input.spawn_reader(), topic).await;
     }
     let producer = cx.client.producer(PRODUCER_GROUP).build().await?;
-    // A broker may auto-create the topic at the first send. Check now, to warn later of a possibly mistyped name.
+    // A broker may auto-create the topic at the first send. Note now whether it exists, so that the report can warn of
+    // a possibly mistyped name.
     let is_new_topic = matches!(
         cx.admin.topic_route(topic).await,
         Err(Error::TopicNotFound { .. })
@@ -360,8 +361,8 @@ async fn dry_run_report(mut messages: Messages, topic: &str) -> Outcome {
     Ok(Report::new(json!({ "dryRun": true, "messages": count, "bytes": bytes })).line(line))
 }
 
-/// Sends messages as soon as they are read, without waiting for a full chunk. Messages read before a signal or an
-/// invalid line are still sent.
+/// Sends messages as soon as they are read, in chunks of up to `MAX_CHUNK_MESSAGES`. Messages read before a signal or
+/// an invalid line are still sent.
 async fn send_all(
     input: Input,
     mut sender: TopicSender<'_>,
@@ -424,7 +425,7 @@ struct SendSummary {
 }
 
 impl SendSummary {
-    /// `None` means that the message was not attempted, because an earlier message had failed.
+    /// An `outcome` of `None` means that the message was not attempted, because an earlier message had failed.
     fn record(&mut self, outcome: Option<Result<SendReceipt, Error>>) {
         match outcome {
             None => self.failed += 1,

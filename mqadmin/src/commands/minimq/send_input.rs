@@ -25,7 +25,7 @@ const MAX_BODY: u64 = 64 << 20;
 
 type NumberedLine = Result<(u64, Vec<u8>), Failure>;
 type ReadResult = Result<(Message, MessageOrigin), Failure>;
-/// An error, if any, is the last item.
+/// The messages from the reading thread. It stops after sending an error.
 pub(super) type Messages = mpsc::Receiver<ReadResult>;
 
 /// What one message of a file is.
@@ -41,7 +41,7 @@ pub(super) enum Source {
     Arguments { bodies: Vec<String>, count: usize },
     File {
         path: String,
-        /// `None`: one message per line, but fail at a JSON value that spans several lines.
+        /// With `None`, each line is a message, but a JSON value that spans several lines is an error.
         framing: Option<Framing>,
     },
 }

@@ -1,5 +1,5 @@
-//! Sends the messages that `mqadmin send` has read. Messages that were exported from one queue (by
-//! `consume --each json`) go to one queue, in their order, and keep their ids and born timestamps.
+//! Sends the messages that `mqadmin send` has read. Messages exported by `consume --each json` keep their ids and born
+//! timestamps. Those from the same source queue go to the same target queue, in their original order.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

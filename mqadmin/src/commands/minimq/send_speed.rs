@@ -13,7 +13,7 @@ const BUCKET_MICROS: u128 = 10;
 /// Measures the sends that have succeeded.
 #[derive(Default)]
 pub(super) struct SendSpeed {
-    /// Number of sends by latency in microseconds, rounded up to a bucket.
+    /// The number of sends for each latency in microseconds, rounded up to a multiple of `BUCKET_MICROS`.
     latency_histogram: BTreeMap<u128, u64>,
     count: u64,
     bytes: u64,

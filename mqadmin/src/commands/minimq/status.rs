@@ -123,7 +123,7 @@ async fn most_lagging_groups(
     cx.record_all_unreached_sets(Needs::Master).await?;
     let (mut groups, failures) = match all_groups(cx).await {
         Ok(found) => found,
-        // No master answers, which the table of brokers already shows.
+        // The masters are down or deny access. The table of brokers already shows that.
         Err(failure) if failure.is_unanswered() || failure.is_denied() => (Vec::new(), Vec::new()),
         Err(failure) => return Err(failure),
     };

@@ -1,5 +1,5 @@
-//! `storeVerify` and `storeDump`, which read a broker's store directly from disk. The first checks the commit log, the
-//! journal, the consume queues and the index; each inconsistency is a *finding*. The second prints the records.
+//! `storeVerify` and `storeDump`, which read a broker's store directly from disk. `storeVerify` checks the commit log,
+//! the journal, the consume queues and the index; each inconsistency is a *finding*. `storeDump` prints the records.
 
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
@@ -155,7 +155,7 @@ fn verify(store: &Store) -> Outcome {
         .chain(listed_other_findings())
         .collect();
     // Some findings are normal after a crash, or in a copy of a running store, and a broker repairs them at startup.
-    // `damage` returns only the findings that are real damage, as a list of limited length and a total count.
+    // `damage` leaves those out. It returns a list of the real damage, which may be truncated, and the full count.
     let (damage, damage_total) = report.findings.damage();
     let damage: Vec<String> = damage
         .iter()
@@ -322,7 +322,7 @@ fn dump(cx: &Context, args: &StoreDumpArgs) -> Outcome {
         return Err(failure);
     }
     let mut out = Report::already_printed();
-    // `cut` is a torn write at the end of the log.
+    // Report the damaged ranges, and any torn write at the end of the log (`cut`).
     if let Some(report) = report {
         for range in &report.damaged {
             out = out.with_failure(format!(

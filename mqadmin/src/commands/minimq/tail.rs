@@ -150,7 +150,8 @@ async fn tail(cx: &Context, args: &TailArgs) -> Outcome {
     let mut pulls = FuturesUnordered::new();
     for (queue, end) in route.readable.iter().zip(ends) {
         let from = (end? - rewind).max(0);
-        // Drop the messages that arrived during the search: the first pull returns them too.
+        // Drop the matches that were stored at or after `from`: the first pull returns them, so they would be printed
+        // twice.
         batch.retain(|message| message.queue() != queue || message.queue_offset() < from);
         pulls.push(pull(cx, queue.clone(), from, expression));
     }

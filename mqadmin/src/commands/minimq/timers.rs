@@ -14,7 +14,7 @@ use crate::queries::timers::fetch_timed_messages;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
 const MAX_LISTED: usize = 100_000;
-/// Maximum number of messages that one command recalls by key. It is just below a broker's limit for lookups by key.
+/// Maximum number of messages that one command recalls by key. If more wait, the user must repeat the command.
 const MAX_RECALLED: usize = 1000;
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[
@@ -116,8 +116,8 @@ pub(crate) async fn recall(cx: &Context, args: &TimerRecallArgs) -> Outcome {
             cx.record_unreached_sets_of_topic(topic).await?;
             let (messages, mut error_lines) =
                 fetch_timed_messages(cx, topic, Some(key), MAX_RECALLED).await?;
-            // Name the searched brokers: name servers forget a broker that has been down for long, so only the user can
-            // tell whether the list lacks one.
+            // Tell the user which brokers were searched. Name servers forget a broker that has been down for long, so
+            // only the user can notice that one is missing.
             let route = cx.admin.topic_route(topic).await?;
             let names = Vec::from_iter(route.each_broker().map(|(name, _)| name)).join(", ");
             let hint = &*searched_brokers_hint.insert(format!(

@@ -18,8 +18,8 @@ pub(crate) struct LogLine {
     pub(super) text: String,
 }
 
-/// A filter's hash and size, and what was observed in its runs so far. Also used for a `--where` filter expression, for
-/// which the last two fields stay empty.
+/// A filter's hash and size, and what was observed in its runs so far. A `--where` expression has a summary too, but
+/// without omitted log lines or unread parameters.
 #[derive(Default)]
 pub(crate) struct Summary {
     /// SHA-256 in hexadecimal.
@@ -42,8 +42,8 @@ pub(super) fn read_module(path: &str) -> Result<Bytes, Failure> {
     Ok(user_text::decode(&module).into_owned().into())
 }
 
-/// Rejects a module that is not a valid filter. A broker without a filter server would accept it. Filter servers later
-/// compile the module and apply their own limits.
+/// Rejects a module that is not a valid filter, because a broker without a filter server would accept it unchecked.
+/// Filter servers still apply their own limits when they compile the module.
 #[cfg(feature = "filters")]
 pub(super) fn check_module(path: &str, module: &[u8]) -> Result<(), Failure> {
     minimq_filter_engine::internal::check(module)
@@ -105,7 +105,8 @@ mod engine {
             })
         }
 
-        /// Sets the parameters, and records from now on what the filter logs and reads.
+        /// Sets the filter's parameters. From now on, `observer` records what the filter logs and which parameters it
+        /// reads.
         pub(crate) fn observed_with(mut self, parameters: BTreeMap<String, String>) -> Self {
             let deployment = observed_deployment(parameters, self.observer.clone());
             self.deployment = Some(Arc::new(deployment));

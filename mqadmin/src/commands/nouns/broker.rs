@@ -77,8 +77,8 @@ struct AlterArgs {
     set: Vec<Setting>,
 }
 
-// Reuses the options of `electMaster`. The options `set` and `cluster`, with which RocketMQ 5 names a slave, still
-// work, but are hidden from the help.
+// Reuses the options of `electMaster`. The options `set` and `cluster`, which RocketMQ 5's syntax needs, still work,
+// but are hidden from the help.
 #[derive(Args)]
 #[command(mut_arg("broker", positional))]
 #[command(mut_arg("set", |arg| arg.hide(true)), mut_arg("cluster", |arg| arg.hide(true)))]

@@ -32,7 +32,8 @@ pub(super) enum KeyListing {
 }
 
 /// Returns a report of the targeted brokers' settings, and a map from each non-default key to the source of its value.
-/// The map is `None` for several brokers, and for RocketMQ and earlier releases, which report no sources.
+/// The map is `None` if several brokers answer, or if the broker reports no sources, as with RocketMQ and earlier
+/// releases of mini-MQ.
 pub(super) async fn describe(
     cx: &Context,
     target: &Target,
@@ -176,7 +177,8 @@ async fn alter_catalog(
     Ok(report.await?.line(outlook))
 }
 
-/// `hours` is the new retention time, or `None` for `--unset`.
+/// Asks for confirmation if the change would delete messages. `hours` is the new retention time, or `None` for
+/// `--unset`.
 async fn confirm_retention_change(
     cx: &Context,
     catalog: &CatalogView,
@@ -251,8 +253,8 @@ async fn change_each<'k, V>(
         report =
             match with_value_diff(cx, std::slice::from_ref(key), read, change(key, value)).await {
                 Ok(done) => report.section(key, done),
-                // Nothing has changed yet, so the whole command fails. Later failures are reported beside the changes
-                // made.
+                // If the first key fails, nothing has changed yet, so the whole command fails. The failure of a later
+                // key is reported beside the changes already made.
                 Err(failure) if index == 0 => return Err(failure),
                 Err(failure) => {
                     report.with_failure(format!("{key} is not changed: {}", failure.describe()))

@@ -189,8 +189,8 @@ async fn status(cx: &Context, args: &ClusterArgs) -> Outcome {
         .status(&StatusQuery::default())
         .await
     {
-        // Every refusal is a failure, except `Unsupported`: name servers that do not support catalogs count as having
-        // no catalog.
+        // A refusal is reported as a failure, unless the name servers do not support catalogs. The cluster then simply
+        // has no catalog.
         Err(refusal) if refusal.reason != Reason::Unsupported => (Status::default(), Some(refusal)),
         answer => (answer.unwrap_or_default(), None),
     };

@@ -53,7 +53,7 @@ pub(super) async fn with_value_diff(
     Ok(report.lines(lines).with_field("changes", changes.into()))
 }
 
-/// `None` stands for brokers that lack the key.
+/// The different values that `key` has at the brokers. `None` stands for brokers that lack the key.
 fn distinct_values(brokers: &[Settings], key: &str) -> BTreeSet<Option<String>> {
     let value = |settings: &Settings| settings.get(key).map(|value| value_text(Some(value)));
     brokers.iter().map(value).collect()

@@ -232,8 +232,8 @@ async fn describe(cx: &Context, DescribeArgs { group, cluster }: &DescribeArgs) 
         .masters_or_all(cx)
         .await?;
     let attached = attachments_of(cx, group).await;
-    // A filter can be attached to a group that does not exist. A terminal then shows the filter. For scripts the
-    // command fails, because they use its exit status to test whether a group exists.
+    // A filter can be attached to a group that does not exist. On a terminal, the command then shows the filter. For
+    // scripts the command fails, because they use its exit status to test whether a group exists.
     let has_filter = attached.as_ref().is_ok_and(|filters| !filters.is_empty());
     let found = if has_filter && dialect::is_plain_mode() {
         Kind::Group.settings(cx, group, &masters).await?
@@ -301,7 +301,7 @@ fn summary_line(
     format!("Group {group} {state}. {}", lag.total.sentence())
 }
 
-/// The table is printed only on a terminal, but is always part of the JSON output.
+/// The group's lag in each topic. This table is printed only on a terminal, but is always part of the JSON output.
 fn topics_section(cx: &Context, group: &GroupLag) -> Report {
     let rows = Vec::from_iter(&group.topics);
     let mut columns: Vec<Column<(&String, &Lag)>> = vec![

@@ -96,7 +96,7 @@ fn actions_of(entry: &PolicyEntryInfo) -> ActionNames {
         .collect()
 }
 
-/// The names of the actions, or just `All` if none is missing.
+/// The names of the actions, or just `All` if the set contains every action.
 fn collapse_actions(actions: &ActionNames) -> Vec<String> {
     if actions.len() == Actions::NAMED.len() {
         return vec![ALL.to_owned()];
@@ -211,8 +211,8 @@ impl RightArgs {
         let mut warnings = Vec::new();
         for resource in self.resources() {
             for action in &self.actions {
-                // Skip the warning if the check fails: brokers cannot check a resource pattern, and our account may
-                // lack the right to request the check.
+                // Skip the warning if the check fails: brokers cannot check a resource pattern, and mqadmin's account
+                // may lack the right to request the check.
                 if let Ok(verdict) = cx
                     .admin
                     .check_access(addr, &self.user, action, resource, None)

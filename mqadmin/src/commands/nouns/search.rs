@@ -261,8 +261,8 @@ async fn search_queues(cx: &Context, args: &SearchArgs, topic: &str, key: &str) 
         .with_failures(failures))
 }
 
-/// One line per group that says whether it has consumed the message. A terminal gets the state in plain words, also for
-/// groups without members.
+/// One line per group that says whether it has consumed the message. `tracks` has each group's state as a RocketMQ
+/// code. A terminal gets plain words instead, also for groups without members.
 async fn track_lines(cx: &Context, message: &Delivery, tracks: &[Track]) -> Vec<String> {
     let states = if cx.is_on_terminal() {
         group_states(cx, message).await

@@ -136,8 +136,8 @@ impl Changes {
         Ok((!parts.is_empty()).then(|| parts.join(",")))
     }
 
-    /// Makes `create` idempotent: fails if the topic or group exists with other values. Returns the words for the
-    /// report: "created" or "already exists".
+    /// Makes `create` idempotent: fails if the topic or group exists with other values. If it exists with the requested
+    /// values at every set, returns "already exists" for the report, and otherwise "created".
     pub(super) async fn check_create_and_describe(
         &self,
         cx: &Context,
@@ -249,7 +249,7 @@ pub(super) fn result_report(
     brokers: &[String],
 ) -> Report {
     let noun = kind.noun();
-    // No broker has applied the change if the only affected set is down. It is then stored only in the catalog.
+    // `brokers` is empty if the only affected set is down. The change is then stored only in the catalog.
     let location = if brokers.is_empty() {
         "the catalog".to_owned()
     } else {
@@ -266,7 +266,7 @@ struct SettingRow<'s> {
     differs: bool,
 }
 
-/// A key on which the sets differ has a row for each value.
+/// The table of settings that `describe` shows. If the sets differ on a key, each value gets its own row.
 pub(super) fn table(sets: &[BrokerSetSettings]) -> Report {
     let mut rows = Vec::new();
     for key in BTreeSet::from_iter(sets.iter().flat_map(|set| set.values.keys())) {

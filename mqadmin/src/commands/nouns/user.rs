@@ -75,7 +75,7 @@ async fn create(cx: &Context, mut args: CreateUserArgs) -> Outcome {
     users::create(cx, &args).await
 }
 
-/// A password is only reported as changed, without its values.
+/// Of a password, the report says only that it has changed.
 async fn alter(cx: &Context, mut args: UpdateUserArgs) -> Outcome {
     args.target = args.target.or_only_cluster(cx).await?;
     let settings = [

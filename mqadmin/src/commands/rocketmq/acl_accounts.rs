@@ -103,7 +103,8 @@ struct UpdateGlobalWhiteAddrArgs {
     file: Option<String>,
 }
 
-/// The value `-` reads the secret from standard input, so that the secret is not visible in the list of processes.
+/// Returns `text`, or reads the secret from standard input if `text` is `-`. That way the secret is not visible in the
+/// list of processes.
 pub(super) fn read_secret(text: &str) -> Result<String, Failure> {
     if text != "-" {
         return Ok(text.to_owned());

@@ -128,7 +128,8 @@ async fn list_clusters(cx: &Context, args: &ClusterListArgs) -> Outcome {
     repeat(cx, args.interval, args.times, || cluster_table(cx, args)).await
 }
 
-/// A cell with the rate `key`. Its text adds the queue length and waiting time of the thread pool `pool`.
+/// A cell with the rate that the broker's statistics have under `key`. Its text adds the queue length and waiting time
+/// of the thread pool `pool`.
 fn rate_cell(broker: &BrokerState, key: &str, pool: &str) -> Cell {
     let rate = broker
         .stats
@@ -355,8 +356,8 @@ pub(crate) async fn update_config(cx: &Context, args: &UpdateBrokerConfigArgs) -
         .broker
         .as_ref()
         .is_some_and(|broker| broker.contains(':'));
-    // `members` stays empty unless the slaves are to be updated too. They always get a new retention time, because a
-    // failover would otherwise undo it. The exception is a broker given by its address, which is changed alone.
+    // The slaves are updated too with `--updateAllBroker`, and for a new retention time, which a failover would
+    // otherwise undo. But a broker that is given by its address is changed alone.
     let members = if args.update_all_broker || is_retention_time && !is_given_by_address {
         cx.list_brokers(None).await?
     } else {
@@ -446,7 +447,7 @@ async fn change_write_permission(cx: &Context, args: &WritePermArgs, add: bool) 
         })
         .await?;
     if answers.iter().all(|(_, topics)| *topics == 0) {
-        // No topic was changed. Check whether the broker exists.
+        // No topic was changed, perhaps because the name is mistyped. Fail if there is no such broker.
         cx.broker_addr(broker).await?;
     }
     if !add {
