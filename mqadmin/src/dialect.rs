@@ -1,5 +1,5 @@
 //! Translates output into plain words for a person at a terminal. Commands declare their tables as scripts expect them,
-//! mostly with the headings and codes of RocketMQ's `mqadmin`: `#Diff`, for example, becomes `Lag`.
+//! mostly with the headings and codes of RocketMQ's `mqadmin`. This module turns `#Diff` into `Lag`, for example.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -76,7 +76,6 @@ pub(crate) fn heading(declared: &str) -> &str {
 /// Translates a cell that holds a code word, such as `noCatalog`. Columns with user-supplied text are never translated.
 pub(crate) fn cell(declared_heading: &str, text: &str) -> String {
     match (declared_heading, text) {
-        // `#Standing` is a broker's membership in the catalog.
         ("#Standing", "member") => "follows it",
         ("#Standing", "noCatalog") => "has none",
         ("#Standing", "catchingUp") => "catching up",

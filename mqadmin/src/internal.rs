@@ -8,7 +8,8 @@ pub use crate::connection::credentials::password_in_file;
 use crate::console::Console;
 
 /// Starts the web console on the address `bind`, whereas [`Console::start_with`] and [`Console::start_with_login`] take
-/// only a port. `tls` has TLS settings as (key, value) pairs. With `needs_login`, users must log in.
+/// only a port. `tls` has TLS settings as (key, value) pairs. With `needs_login`, visitors sign in with their own
+/// accounts, unless the console has one.
 ///
 /// # Errors
 /// One sentence that says why the console did not start.

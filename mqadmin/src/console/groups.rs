@@ -192,8 +192,8 @@ fn means_no_members(error: &Error) -> bool {
     matches!(error, Error::Refused { .. } | Error::GroupNotFound { .. })
 }
 
-/// The address of one broker of every set. The sets that have the group's retry topic would not be enough, because the
-/// group can have offsets and a lag at other sets too.
+/// The address of one broker of every set. Asking only the sets with the group's retry topic would miss the group's
+/// offsets and lag at other sets.
 async fn broker_of_each_set(cx: &Context) -> Result<Vec<String>, Failure> {
     let mut brokers = cx.list_brokers(None).await?;
     // Keep each set's first broker, which is its master if it has one.

@@ -92,7 +92,7 @@ impl Guard {
         is_valid.then_some(()).ok_or(Refusal::WrongAccount)
     }
 
-    /// Whether a `Host` header names this console. The port does not matter: there may be a tunnel.
+    /// Whether a `Host` header names this console. The port is ignored, because a tunnel may change it.
     fn is_allowed_host(&self, host: &str) -> bool {
         let name = without_port(host);
         let bare = name

@@ -15,8 +15,8 @@ use crate::connection::context::Context;
 use crate::connection::tls::TlsKeys;
 use crate::failure::Failure;
 
-/// Maximum number of accounts whose sites are cached. The least recently used one is evicted, and loses its plot
-/// history.
+/// Maximum number of accounts whose sites are cached. Beyond that, the least recently used site is evicted, and loses
+/// its plot history.
 const MAX_LOGINS: usize = 16;
 
 struct Login {

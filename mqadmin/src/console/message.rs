@@ -77,7 +77,7 @@ pub(super) async fn find(cx: &Context, fields: &Fields) -> Result<Delivery, Fail
     message_at(cx, &queue, offset).await?.ok_or_else(missing)
 }
 
-/// Returns [name in URLs, label, file extension] of a way to display the body.
+/// The view's name in URLs, its label, and its file extension.
 fn view_names(view: View) -> [&'static str; 3] {
     match view {
         View::Json => ["json", "JSON", "json"],
@@ -163,7 +163,7 @@ fn group_state_badge(
     }
 }
 
-/// Dead letters and timed messages get no table of group states.
+/// The page of one message. For a dead letter or a timed message, it omits the state in each group.
 pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let message = find(&site.cx, fields).await?;
     let record = message.record();

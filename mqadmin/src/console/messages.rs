@@ -1,5 +1,5 @@
-//! The web console's list of a topic's messages, with its search form. A search by key or id is a lookup at the brokers
-//! and is implemented here; any other search scans the queues.
+//! The web console's list of a topic's messages, with its search form. This file searches by key or id, which the
+//! brokers look up. Any other search scans the queues, in `search.rs`.
 
 use std::cmp::Reverse;
 

@@ -1,5 +1,5 @@
-//! The web console's actions that change a consumer group's offset in a single queue (set the offset, skip a message,
-//! dead-letter a message): their links and their previews.
+//! Links and previews for the web console's actions on a group's offset in one queue: set the offset, skip a message,
+//! or make it a dead letter.
 
 use maud::{Markup, html};
 use minimq_client::MessageQueue;

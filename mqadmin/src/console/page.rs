@@ -67,7 +67,7 @@ impl Page {
         self
     }
 
-    /// Adds a link that starts or stops automatic refreshes. It works on pages with an error too.
+    /// Adds a link that starts or stops automatic refreshes. An error page keeps refreshing too.
     pub(super) fn with_refresh_link(mut self, path: &str, fields: &Fields) -> Self {
         // Keep exactly one leading slash: a browser would read a path that begins with // as another host's address.
         let path = format!("/{}", path.trim_start_matches(['/', '\\']));
@@ -106,7 +106,7 @@ impl Page {
         }
     }
 
-    /// An error above the form that caused it, so that the input can be corrected.
+    /// A page with an error above the form that caused it, so that the user can correct the input.
     pub(super) fn failed_form(tab: &'static str, failure: &Failure, form: Markup) -> Self {
         let page = Self::failed(failure);
         let body = html! { (page.body) (form) };

@@ -90,7 +90,7 @@ fn svg_path_data(segments: &[Segment], axis_top: f64) -> String {
             let command = if at == 0 { 'M' } else { 'L' };
             let _ = write!(text, "{command}{x:.1} {y:.1}");
         }
-        // A line of no length is drawn as a dot.
+        // A single sample gets a line of no length, which browsers draw as a dot.
         if segment.len() == 1 {
             text.push_str("h0");
         }

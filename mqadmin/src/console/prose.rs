@@ -34,8 +34,8 @@ pub(super) fn with_code_spans(text: &str) -> Markup {
     }
 }
 
-/// Renders an error message as a sentence, with a capital and a full stop. The first word is capitalized only if it
-/// consists of lowercase letters, because it may otherwise be a name or a configuration key.
+/// Renders an error message as a sentence, with a capital and a full stop. A first word with anything but lowercase
+/// letters may be a name or a configuration key, so it keeps its case.
 pub(super) fn sentence(message: &str) -> Markup {
     let mut text = without_log_details(message);
     let mut first_word = text

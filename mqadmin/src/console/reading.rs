@@ -1,5 +1,5 @@
-//! Takes a snapshot of the stats of all brokers and the lag of all consumer groups. The web console's home page shows a
-//! snapshot, and its plots sample one periodically. Each snapshot also updates the roster.
+//! Takes a snapshot of the stats of all brokers and the lag of all consumer groups. The web console takes one for its
+//! home page, and periodically for its plots. Each snapshot also updates the roster.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,8 +34,8 @@ impl StatsSnapshot {
             .collect();
         update_roster(cx, roster).await?;
         let sets_without_master = roster.borrow().sets_without_master(&addresses);
-        // Refresh the filter servers only while some master is healthy. They are found through topic routes, which name
-        // servers may withhold during an outage.
+        // Record the filter servers only while some master is healthy. They are found through topic routes. Name
+        // servers may withhold those during an outage, and the filter servers would then seem missing.
         if brokers
             .iter()
             .any(|broker| broker.address.id == 0 && broker.state.is_healthy())

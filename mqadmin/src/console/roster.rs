@@ -101,8 +101,8 @@ impl Roster {
     /// Adds the missing brokers to `state`, and removes the empty broker sets that the user has dismissed.
     pub(super) fn merge_into(&self, state: &mut ClusterState) {
         for set in &mut state.sets {
-            // Skip a set whose members are all known, from the brokers' `--peers` option or from the name servers'
-            // election state. `state` already lists those that are down.
+            // Skip a set whose members are all known, from the brokers' `--peers` option or the name servers'
+            // elections. `state` already lists its missing members.
             if set
                 .nodes
                 .iter()

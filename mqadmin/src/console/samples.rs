@@ -36,8 +36,8 @@ impl LagHistory {
         for (name, series) in &mut self.0 {
             push_bounded(series, current_lags.get(name).map(|lag| *lag as f64));
         }
-        // Drop the series that have no reading left. Then start the new ones while there is room, those with a lag
-        // first.
+        // Drop the series that have no reading left. Then start new series while there is room, first for the groups or
+        // slaves that are behind.
         self.0
             .retain(|_, series| series.iter().any(Option::is_some));
         self.make_room(behind.len());
@@ -161,9 +161,9 @@ pub(super) struct Samples {
     pub(super) outgoing: Series,
     /// The lag of all groups together.
     pub(super) lag: Series,
-    /// Messages that groups have not consumed.
+    /// Each group's lag, in messages.
     pub(super) groups: LagHistory,
-    /// Bytes that slaves lack, by address.
+    /// Each slave's lag in bytes, by address.
     pub(super) slaves: LagHistory,
     /// The time of the last sample to which every master contributed.
     pub(super) last_complete_ms: Option<i64>,

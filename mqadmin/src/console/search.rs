@@ -1,5 +1,5 @@
 //! The web console's message search, which scans a topic's queues from the newest message backwards, and its live tail.
-//! Pages have no scripts, so both run in steps: each page makes the browser load the URL of the next step.
+//! Pages have no scripts, so both run in steps: each step's page makes the browser load the URL of the next step.
 
 use std::time::{Duration, Instant};
 
@@ -108,8 +108,8 @@ fn parse_limit(fields: &Fields) -> Result<i64, Failure> {
 pub(super) async fn search_queues(site: &Site, fields: &Fields) -> Result<SearchResults, Failure> {
     let limit = parse_limit(fields)?;
     let already_searched = fields.number("searched").unwrap_or(0).clamp(0, limit - 1);
-    // Split the search into steps only if it has a filter. Without one, every message matches, and a step limit could
-    // only cut the first page of results short.
+    // Split the search into steps only if it has a filter. Without a filter every message matches, so a small step
+    // would only cut the page of results short.
     let has_filter = ["tag", "sql", "where", "text"].map(|name| fields.verbatim(name)) != [""; 4];
     let step_limit = if has_filter {
         limit / PROGRESS_STEPS
@@ -125,7 +125,7 @@ pub(super) async fn search_queues(site: &Site, fields: &Fields) -> Result<Search
     .await?;
     let searched = already_searched.saturating_add(found.searched);
     // The URL that continues the scan. An automatic step passes on the count of searched messages. The "older" link
-    // passes no count, so its search gets the full limit again.
+    // passes no count, so that search gets the full limit again.
     let continuation_url = |searched: &str| {
         let search_params = ["since", "before", "limit"].map(|name| (name, fields.get(name)));
         let cursor_params = [("resume", &*found.resume), ("searched", searched)];

@@ -198,7 +198,7 @@ fn secure_response(
     response.headers.extend([
         ("Content-Security-Policy", CONTENT_SECURITY_POLICY),
         ("X-Content-Type-Options", "nosniff"),
-        // With `no-referrer`, browsers would not send the origin of a form, which `guard` needs.
+        // The policy is not `no-referrer`, because browsers would then withhold a form's origin, which `guard` checks.
         ("Referrer-Policy", "same-origin"),
         ("Cache-Control", "no-store"),
     ]);

@@ -68,8 +68,7 @@ fn current_values(masters: &[MasterSettings], field: &Field) -> String {
     Vec::from_iter(BTreeSet::from_iter(values.map(label))).join(" or ")
 }
 
-/// The fields that are settings. These are the optional ones; the required ones name the topic or group and the
-/// cluster.
+/// The form's settings, which are its optional fields. The required fields name the cluster, and the topic or group.
 fn setting_fields(action: &Action) -> impl Iterator<Item = &Field> {
     action.fields.iter().filter(|field| !field.is_required)
 }

@@ -13,7 +13,7 @@ pub(crate) enum Cause {
     Certificate,
     /// An address leads to a broker of another cluster. The error names the remedy.
     WrongBroker,
-    /// The only name server that still answers has lost its majority. The error names the remedy.
+    /// A name server runs, but is cut off from the majority. The error names the remedy.
     LoneNameServer,
     AccessControlOff,
     /// Access control has refused a user of ACL 2.0, RocketMQ 5's scheme of users and policies.
@@ -53,8 +53,8 @@ impl Cause {
                 remark,
                 ..
             } if remark.contains("AclException: User:") => Some(Self::UserDenied),
-            // Access was denied. An error of user management has the same code, so it is excluded by its prefix
-            // `USER_REMARK`.
+            // Errors of user management have the same code as denied access. They begin with `USER_REMARK`, and are
+            // excluded here.
             Error::Refused { remark, .. }
                 if is_denied(error) && !remark.starts_with(USER_REMARK) =>
             {

@@ -106,7 +106,7 @@ impl Failure {
         }
     }
 
-    /// Whether the name servers know no such topic or group. They give the same answer while its brokers are down.
+    /// Whether the name servers know no such topic or group. They also answer so if it exists but its brokers are down.
     pub(crate) fn is_missing_route(&self) -> bool {
         let error = match self {
             Self::Client(Error::SendFailed { source, .. }) => &**source,
@@ -295,7 +295,7 @@ fn advice(error: &Error) -> Option<&'static str> {
             RefusalKind::Unconfirmed => {
                 "`mqadmin broker replicas` shows the slaves; repeat the command when they are in sync"
             }
-            // The remark names the remedy.
+            // The broker's error text already names the remedy.
             RefusalKind::Fenced => return None,
             _ => "the broker's log says more",
         },

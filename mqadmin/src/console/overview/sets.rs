@@ -30,7 +30,7 @@ pub(super) async fn read(cx: &Context) -> Vec<ClusterSets> {
 }
 
 /// "State" says whether the catalog lists the set as active, draining or retired. "Catalog" and "Revision" are the
-/// set's own report of whether it follows the catalog, and at which version.
+/// set's own report of whether it follows the catalog, and how far.
 fn sets_table(sets: &[SetStatus]) -> Table<'_, SetStatus> {
     Table::of(sets)
         .text("Set", |set| &set.name)

@@ -22,9 +22,9 @@ pub(crate) enum Fence {
     Down,
 }
 
-/// Records the fence in the catalog. If `catalog` is given, fails unless the catalog has that id, so that the wrong
-/// site is not changed. Only the id tells the old site from the new one: they have the same `--key` and cluster name,
-/// and may have had the same address.
+/// Records in the catalog that the site is fenced (`Up`) or open (`Down`). If `catalog` is given, fails unless the
+/// catalog has that id, so that the wrong site is not changed. Only the id tells the old site from the new one: they
+/// have the same `--key` and cluster name, and may have had the same address.
 pub(crate) async fn set_fence(
     cx: &Context,
     cluster: &str,
@@ -46,6 +46,7 @@ pub(crate) async fn set_fence(
                     at_ms: text::now_ms(),
                     ..FenceEntry::default()
                 };
+                // The fence is the only entry of its kind, so its name is empty.
                 edits.set("", &content.get("")?.unwrap_or(new));
             }
             Fence::Down => edits.remove(Kind::Fence, ""),

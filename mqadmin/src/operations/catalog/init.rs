@@ -33,7 +33,7 @@ pub(crate) struct Init<'i> {
 pub(crate) enum Origin {
     /// Merged from the local settings of the sets.
     Merged,
-    /// Rebuilt from the named source: a set's copy, or what remained at the name servers.
+    /// Rebuilt from the named source: a set's copy, or the name servers' old catalog.
     Rebuilt(String),
     /// An intact catalog existed already.
     Existing,
@@ -320,7 +320,7 @@ impl InitSnapshot {
             .max_by_key(|set| revision_of(set.applied_version()))
     }
 
-    /// The catalog of the name servers, unless a new one has to replace it.
+    /// The name servers' catalog. `None` if they have none, or if it must be replaced.
     fn intact_catalog(&self) -> Option<&Content> {
         let catalog = self.catalog.as_ref()?;
         let version = &catalog.version;
@@ -341,8 +341,8 @@ impl InitSnapshot {
         (!must_be_replaced).then_some(catalog)
     }
 
-    /// A version with a new random id. Revisions keep increasing across rebuilds, so that the highest is the newest
-    /// even if ids differ.
+    /// A version with a new random id. Revisions keep increasing across rebuilds, so that they order even versions with
+    /// different ids.
     fn next_version(&self) -> Result<Version, Failure> {
         let mut id = [0; 8];
         SystemRandom::new()
@@ -361,9 +361,8 @@ impl InitSnapshot {
         ))
     }
 
-    /// Rebuilds the entries from the copy at the set `newest`, or from the name servers' catalog if that is newer. A
-    /// set without a copy has its settings merged in. A set with a copy adds nothing, and only its differences are
-    /// recorded.
+    /// Rebuilds the entries from the copy at the set `newest`, or from the name servers' catalog if that is newer. The
+    /// settings of a set without a copy are merged in. For a set with a copy, only its differences are recorded.
     fn rebuild(&self, newest: &Candidate, prefer: &[String]) -> Result<(Origin, Merge), Failure> {
         let (source, mut values) = match &self.catalog {
             Some(remaining)

@@ -1,7 +1,7 @@
 //! `cluster join`: merges a set's local settings into the catalog, and then admits the set at the resulting version.
 //!
-//! `cluster init` uses only the admission from this file, because it builds a new catalog from all sets at once. It
-//! calls `admit_with_late_changes` for a cluster's first catalog, and `admit` for a rebuilt one.
+//! `cluster init` builds a new catalog from all sets at once, and then admits each set: with `admit_with_late_changes`
+//! to a cluster's first catalog, and with `admit` to a rebuilt one.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -202,8 +202,8 @@ impl Candidate {
         Ok(merge)
     }
 
-    /// Asks the set's master to follow the catalog from `version` on. That version must contain `local`, the set's
-    /// settings as they were merged. The master refuses with a conflict if its settings have changed since.
+    /// Asks the set's master to follow the catalog from `version` on. `local` holds the set's settings that were merged
+    /// into that version. The master refuses with a conflict if its settings have changed since.
     pub(super) async fn admit(
         &self,
         cx: &Context,
@@ -232,8 +232,8 @@ impl Candidate {
     }
 
     /// Like [`admit`](Self::admit), for a cluster's first catalog. A set accepts local changes until it learns of the
-    /// catalog, and such a change makes the admission fail. The changes are then copied into the catalog, and the
-    /// admission is retried.
+    /// catalog, and such a change makes the admission fail. This function then copies the changes into the catalog, and
+    /// retries.
     pub(super) async fn admit_with_late_changes(
         &self,
         cx: &Context,

@@ -68,8 +68,7 @@ impl Merge {
         for key in BTreeSet::from_iter(sets.iter().flat_map(|set| set.values.keys())) {
             let mut variants =
                 Vec::from_iter(sets.iter().filter_map(|set| SourceValue::at(*set, key)));
-            // A group that an operator has configured at one set overrides the auto-created default copies at other
-            // sets.
+            // An operator's settings for a group at one set override the auto-created default copies at other sets.
             if variants.iter().any(|variant| !variant.is_default_group()) {
                 variants.retain(|variant| !variant.is_default_group());
             }
@@ -242,8 +241,8 @@ impl Merge {
     }
 }
 
-/// Merges a set's local topic into the catalog's entry. The set gets a placement if it is new to the topic. With
-/// `set_wins`, its placement and attributes replace those of the entry.
+/// Merges a set's local topic into the catalog's entry. The set's placement is added if the entry lists the set in
+/// neither `sets` nor `left`. With `set_wins`, its placement and attributes replace those of the entry.
 pub(super) fn merge_topic(entry: &mut TopicEntry, local: TopicEntry, set: &str, set_wins: bool) {
     let is_new = !entry.sets.contains_key(set) && !entry.left.contains(set);
     // Placements must not change while a resize has paused the topic, because the resize relies on them.
@@ -273,9 +272,8 @@ pub(super) struct SourceValue<'v> {
     source: &'v str,
     key: &'v str,
     value: &'v Opaque,
-    /// For a topic: the set whose placement takes part in the comparison. It is given when a set's own placement is
-    /// compared with the catalog's placement for that set. With `None`, placements are ignored, since they may well
-    /// differ between sets.
+    /// For a topic: the set whose own placement is compared with its placement in the catalog. With `None`, placements
+    /// are ignored, since they may well differ between sets.
     compared_set: Option<&'v str>,
 }
 
