@@ -246,7 +246,7 @@ async fn consume(cx: &Context, args: &ConsumeArgs) -> Outcome {
 }
 
 /// Whether a group has ever had retries or dead letters. Only then does the command subscribe to the group's retry
-/// topic. This avoids committing offsets for an empty retry topic.
+/// topic. It thus commits no offsets for an empty retry topic.
 async fn has_failed_messages(cx: &Context, group: &str) -> bool {
     for topic in [name::dlq_topic(group), name::retry_topic(group)] {
         if let Ok(route) = cx.admin.topic_route(&topic).await {
@@ -313,7 +313,7 @@ async fn consume_as_group(
     };
     // The consumer must shut down even after a failure, or its queue locks would block the next run.
     let copied = copy_until_idle(&consumer, topic, selection, &mut output, idle).await;
-    // Queues that cannot be read matter only if fewer than `--max` messages were written.
+    // A queue that cannot be read is reported only if fewer than `--max` messages were written.
     let failing = consumer
         .failing()
         .into_iter()

@@ -21,7 +21,7 @@ use crate::queries::dead_letters::{
 };
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
-/// In characters.
+/// The most characters of a letter's error that the list shows.
 const ERROR_WIDTH: usize = 120;
 const DEFAULT_MAX: usize = 100;
 
@@ -259,8 +259,8 @@ pub(crate) async fn replay_or_discard(
         DeadLetterAction::Replay => format!("Dead letters sent to group {group} again: {count}"),
         DeadLetterAction::Discard => format!("Dead letters of group {group} discarded: {count}"),
     };
-    // Replayed messages wait if the group has no member online. The query for the group's connections fails in that
-    // case.
+    // If the group has no member online, replayed messages wait, and the user is told so. The query for the group's
+    // connections fails in that case.
     let is_waiting = handling == DeadLetterAction::Replay
         && count > 0
         && cx.admin.consumer_connections(group, None).await.is_err();

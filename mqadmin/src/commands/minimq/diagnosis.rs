@@ -112,7 +112,8 @@ async fn diagnose(cx: &Context, args: &ClusterDiagnoseArgs) -> Outcome {
         };
         report = report.coloured_line(Colour::Green, line);
     }
-    // Count the `hidden` findings too: `--check` must not pass if the account may not see the servers.
+    // The `hidden` findings are about servers that the account may not examine. Count them too, so that `--check` does
+    // not pass with servers unexamined.
     let errors = found
         .iter()
         .chain(&hidden)

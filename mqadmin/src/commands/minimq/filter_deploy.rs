@@ -201,8 +201,9 @@ fn on_error(text: &str) -> Result<&'static str, WrongValue> {
 
 /// Waits until the change has spread through the catalog, if there is one, and reports it.
 ///
-/// The report lists the brokers that have the change, not only those that missed it. A broker that has been down for
-/// long is in neither list, because the name servers have forgotten it. Only the operator can notice that it is absent.
+/// The report lists the brokers that missed the change, and also those that have it. A broker that has been down for
+/// long is in neither list, because the name servers have forgotten it. Only the operator can notice its absence from
+/// the lists.
 async fn wait_and_report_change(
     cx: &Context,
     mut change: FilterChange,
@@ -260,7 +261,7 @@ async fn deploy(cx: &Context, args: &FilterDeployArgs) -> Outcome {
     Ok(report.lines(evicted_versions_line(cx, &before).await))
 }
 
-/// A line that names the filter versions in `before` that the brokers have since deleted to make room.
+/// A line that names the filter versions that the brokers have deleted to make room since `before` was read.
 async fn evicted_versions_line(cx: &Context, before: &ClusterFilters) -> Option<String> {
     let now = cx
         .admin
@@ -309,7 +310,7 @@ async fn attach(cx: &Context, args: &FilterAttachArgs) -> Outcome {
     cx.admin.topic_route(topic).await?;
     cx.record_all_unreached_sets(Needs::AnyMember).await?;
     let deployed = cx.admin.deployed_filters().await?;
-    // Inherit the settings that the command line omits from the group's latest attachment.
+    // Settings that the command line omits are inherited from the group's latest attachment.
     let before = deployed
         .brokers
         .iter()

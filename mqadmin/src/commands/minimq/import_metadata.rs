@@ -114,7 +114,8 @@ fn divide_queues(queues: &mut i32, masters: usize) {
     }
 }
 
-/// `sets` are the sets that get the topic: their names with a catalog, and their masters' addresses without one.
+/// Checks the risks of importing `topic`. `sets` are the sets that get the topic: their names with a catalog, and their
+/// masters' addresses without one.
 async fn check_risks(
     cx: &Context,
     catalog: Option<&CatalogView>,
@@ -248,7 +249,7 @@ async fn import(cx: &Context, args: &ImportMetadataArgs) -> Outcome {
     let (recipients, set_count) = match catalog {
         Some(_) if active_sets.is_empty() => return Err(no_active_set()),
         Some(catalog) => (slice::from_ref(&catalog.proposer), active_sets.len()),
-        // Count unreachable sets too: they get their share when the command is repeated.
+        // Count unreachable sets too: they get their share of the queues when the command is repeated.
         None => (&masters[..], masters.len() + cx.reach.unreached_count()),
     };
     share_queues(&mut topics, &mut groups, set_count);

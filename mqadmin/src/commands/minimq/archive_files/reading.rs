@@ -19,7 +19,7 @@ use crate::failure::Failure;
 use crate::output::report::{Report, warn};
 use crate::output::text;
 
-/// Each set has its own folder in the archive.
+/// Identifies a broker set. Each set has its own folder in the archive.
 pub(super) struct BrokerSet {
     pub(super) cluster: String,
     pub(super) broker: String,

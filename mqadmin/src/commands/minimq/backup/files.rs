@@ -41,8 +41,8 @@ impl BackupStorage {
     pub(super) async fn open(path_or_url: &str) -> Result<Self, Failure> {
         let location = Location::parse(path_or_url).map_err(Failure::from_storage_error)?;
         let literal = Self::open_exact(path_or_url);
-        // Earlier releases percent-encoded the path. Use the encoded path if it has a backup and the literal path has
-        // none.
+        // Earlier releases wrote the backup under a percent-encoded path. Use the encoded path if it has a backup and
+        // the literal path has none.
         let Some(encoded) = location.percent_encoded() else {
             return literal;
         };
@@ -209,7 +209,7 @@ impl BackupStorage {
         Ok(written.map_err(Failure::from_storage_error)? || self.has_content(name, &bytes).await?)
     }
 
-    /// Removes a file. In S3 it is emptied, so that a run needs no permission to delete.
+    /// Removes a file. In S3 the file is only emptied, so that a run needs no permission to delete.
     pub(super) async fn discard(&self, name: &str) -> Result<(), Failure> {
         match self.folder {
             Some(_) => self

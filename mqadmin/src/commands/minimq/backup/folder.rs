@@ -1,4 +1,5 @@
-//! Guards the local folder of a backup or a restore against concurrent runs, unrelated files and a shared file system.
+//! Guards the local folder of a backup or a restore against concurrent runs, unrelated files and a file system shared
+//! with the data to be backed up.
 
 use std::fs::{File, TryLockError};
 use std::io;
@@ -10,7 +11,7 @@ use crate::failure::{Failure, cannot};
 pub(super) const LOCK_FILE: &str = "lock";
 const TEMPORARY_SUFFIX: &str = ".tmp";
 
-/// The OS releases the lock when the process exits, so a killed run blocks no later one.
+/// An exclusive lock on a folder. The OS releases the lock when the process exits, so a killed run blocks no later one.
 pub(super) struct Lock {
     path: PathBuf,
     _file: File,

@@ -69,7 +69,7 @@ pub(super) struct Run {
 }
 
 impl Run {
-    /// Runs with the same queue list share its file.
+    /// The name of the file with this run's queue list. Runs with the same list share the file.
     pub(super) fn queue_list_name(&self) -> String {
         format!("queues/{:020}-{}", self.log_start, self.queue_list_checksum)
     }
@@ -178,7 +178,7 @@ impl Manifest {
         }
     }
 
-    /// Whether `backup` could have written these offsets and sizes. All other methods assume that they are valid.
+    /// Whether `backup` could have written these offsets and sizes. All other methods assume so.
     pub(super) fn is_valid(&self) -> bool {
         let size = self.file_size;
         // A part is not empty, fits into one read request, and does not cross the end of a commit log file.

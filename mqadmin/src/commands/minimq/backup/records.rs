@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 /// Length of a record's header up to and including the field with its own commit log offset.
 const OFFSET_FIELD_END: usize = PHYSICAL_OFFSET_AT + size_of::<i64>();
 
-/// What is known about the first unchecked byte.
+/// Where the first unchecked byte lies in relation to the records.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Position {
     AtRecordStart,

@@ -46,15 +46,15 @@ pub(super) fn store_failure(error: StoreError) -> Failure {
     Failure::Refused(error.to_string())
 }
 
-/// Returns `(base, last)`.
+/// Chooses the runs `(base, last)` for a restore as of the time `until`. Without `until`, both are the newest run.
 fn runs_for(runs: &[Run], until: Option<i64>) -> (Run, Run) {
     let Some(first_later) = until.and_then(|until| runs.iter().position(|run| run.time > until))
     else {
         return (runs[runs.len() - 1], runs[runs.len() - 1]);
     };
-    // The first run after `until` has the end of the wanted log. But by then, retention may have deleted old messages
-    // that the broker still had at `until`. So start at the run before it, unless the log has a gap between the two
-    // runs.
+    // The first run after `until` has copied the end of the wanted log. But by then, retention may have deleted old
+    // messages that the broker still had at `until`. So `base` is the run before it, unless the log has a gap between
+    // the two runs.
     let before = runs[..first_later]
         .last()
         .filter(|before| before.log_end >= runs[first_later].log_start);
@@ -204,7 +204,8 @@ async fn describe_users(
     format!("This restore leaves out users and their policies. {remedy}.")
 }
 
-/// The unfinished log is removed last, because its presence keeps brokers from opening the store.
+/// Removes what an interrupted restore has left. `UNFINISHED_LOG` goes last, because its presence keeps brokers from
+/// opening the store.
 pub(super) fn remove_unfinished(root: &Path) {
     for path in UNFINISHED_ENTRIES.map(|name| root.join(name)) {
         let _ = std::fs::remove_file(&path).or_else(|_| std::fs::remove_dir_all(&path));
@@ -242,8 +243,8 @@ async fn write_store(
         .map_err(store_failure)
 }
 
-/// The queue list of a store whose log ends at `end`. The queues' start offsets come from `of_start`, the list saved
-/// with the log's start. Deletions of topics come from both lists.
+/// Builds the queue list of a store whose log ends at `end`. The queues' start offsets come from `of_start`, the list
+/// of the run with which the log starts. Deletions of topics come from both lists.
 pub(super) fn join_queue_lists([of_start, newest]: &[String; 2], end: i64) -> String {
     catalogue_until(of_start, end, true) + &catalogue_until(newest, end, false)
 }
@@ -289,8 +290,8 @@ async fn queue_lists(
     ])
 }
 
-/// The offset of the first record that was stored after `until`. Fails if the log before it has no snapshot of the
-/// topics and groups.
+/// Finds where the restored log ends: at the first record that was stored after `until`. Fails if the log before that
+/// record has no snapshot of the topics and groups.
 fn end_offset_at(
     root: &Path,
     store: &Restoring,

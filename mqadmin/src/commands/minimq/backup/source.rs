@@ -66,9 +66,9 @@ impl<'a> Source<'a> {
         Ok(bytes)
     }
 
-    /// If the broker may still repair one of the ranges, asks it to do so, and fails the run. Parts are never copied
-    /// twice, so the backup would otherwise keep the damaged bytes forever. Ranges that the broker cannot repair are
-    /// copied as they are.
+    /// If the broker may still repair one of the damaged ranges, this asks it to do so, and fails the run. Parts are
+    /// never copied twice, so the backup would otherwise keep the damaged bytes forever. Ranges that the broker cannot
+    /// repair are copied as they are.
     pub(super) async fn fail_if_repairable(
         &self,
         damaged_ranges: &[Range<i64>],

@@ -67,8 +67,8 @@ impl Copier<'_> {
         Manifest::empty(self.log_info.broker_name, self.log_info.file_size)
     }
 
-    /// Returns a reason if the parts in `manifest` do not come from the broker's current log, so that new parts cannot
-    /// continue them.
+    /// Checks that the parts in `manifest` come from the broker's current log, so that new parts can continue them. If
+    /// they do not, returns the reason.
     async fn find_mismatch(&self, manifest: &Manifest) -> Result<Option<String>, Failure> {
         let log_info = &self.log_info;
         if manifest.broker != log_info.broker_name {
@@ -89,9 +89,9 @@ impl Copier<'_> {
                 last.to, log_info.end
             )));
         }
-        // Compare the backup with the broker's log. Logs that have diverged never match again, so it is enough to
-        // compare the end of each contiguous stretch. Use its last two parts, since the last alone may be too short or
-        // only padding.
+        // Logs that have diverged never match again, so it is enough to compare the end of each unbroken series of
+        // parts with the broker's log. Compare the last two parts, since the last alone may be too short or only
+        // padding.
         let parts = manifest.parts_in(self.log_range());
         let stretches = parts.chunk_by(|previous, next| previous.to == next.from);
         for part in stretches.flat_map(|stretch| stretch.iter().rev().take(2)) {
@@ -159,8 +159,8 @@ impl Copier<'_> {
             while from < gap.end {
                 let limit = end_of_first_part(from..gap.end, self.log_info.file_size);
                 // An interrupted run may have stored a shorter part at `from`, as its last one. To reuse that file, end
-                // the range where it ends. A file's name states its range, and names sort as ranges do, so search
-                // backwards for the longest file that starts at `from` and is as long as its name says.
+                // the range where the file ends. A file's name states its range, and names sort as ranges do. So a
+                // backward search finds the longest complete file that starts at `from`.
                 let names = Part::name_of(from..from + 1)..=Part::name_of(from..limit);
                 let mut stored = self.listing.range(names).rev();
                 let to = stored.find_map(|(name, length)| {
@@ -301,7 +301,8 @@ impl Copier<'_> {
         }
     }
 
-    /// Adds this run to `manifest`. If the result can be restored, stores it in place of `previous_manifest`.
+    /// Adds this run to `manifest`. If a restore from the new manifest is possible, stores that manifest in place of
+    /// `previous_manifest`.
     async fn commit_manifest(
         &self,
         mut manifest: Manifest,

@@ -32,7 +32,7 @@ fn file_name(time: i64) -> String {
 }
 
 /// The associated data of the authenticated encryption. It binds a file to its broker and backup run, so that nobody
-/// can substitute another broker's file, or an older one with rights since revoked.
+/// can substitute another broker's file, or an older file that still grants revoked rights.
 fn associated_data(broker: &str, time: i64) -> String {
     format!("{broker} {time}")
 }

@@ -223,7 +223,7 @@ async fn filters_section(
             None => json!({ "filter": attachment.name, "parameters": attachment.parameters }),
         };
         entry["onError"] = json!(attachment.on_error);
-        // A group that does not use the newest module gets its own copy under `pinned`.
+        // If a group does not use the newest module, its own module is written under `pinned`.
         if attachment.expression().is_none()
             && newest
                 .get(&attachment.name)

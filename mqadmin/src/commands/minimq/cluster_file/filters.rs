@@ -199,7 +199,8 @@ impl Planner<'_> {
         }
     }
 
-    /// Returns `None`, with an error in the plan, if the module cannot be loaded or is invalid.
+    /// Plans to deploy a module that the file gives. Returns `None`, with an error in the plan, if the module cannot be
+    /// loaded or is invalid.
     fn plan_declared_module(
         &mut self,
         path: &[&str],
@@ -285,8 +286,8 @@ impl Planner<'_> {
             .unwrap_or_else(|| numbers().max().unwrap_or(0).saturating_add(1))
     }
 
-    /// `after` starts as the group's current attachment of this filter, or as a new one. `version` is empty for an
-    /// expression. A change that may drop more messages is recorded as a loss.
+    /// Plans an attachment at each set. `after` starts as the group's current attachment of this filter, or as a new
+    /// one. `version` is empty for an expression. A change that may drop more messages is recorded as a loss.
     fn plan_attach(
         &mut self,
         path: &[&str],
@@ -295,8 +296,8 @@ impl Planner<'_> {
         version: FilterVersion,
     ) {
         // One module may be deployed under several version numbers, say 2 and 5, and `version` is then 5. If the group
-        // uses 2 at every set, it has the right module already, and no change should be planned. So switch the number
-        // only if some set differs.
+        // uses 2 at every set, it has the right module already, and no change should be planned. So switch to `version`
+        // only if some set lacks that attachment.
         let is_current = |set: &SetState| {
             set.attachment(&after.group, &after.topic)
                 .is_some_and(|attached| {

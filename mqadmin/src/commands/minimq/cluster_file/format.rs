@@ -61,7 +61,7 @@ pub(super) struct Group {
     pub(super) filters: BTreeMap<String, Attachment>,
 }
 
-/// Either a file path (`module`) or the content (`base64`).
+/// A filter's WebAssembly module, given either as a file path (`module`) or inline (`base64`).
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, expecting = "`module: PATH`")]
 pub(super) struct Module {

@@ -84,7 +84,8 @@ struct ApplyArgs {
 
 async fn export(cx: &Context, cluster: &ClusterArgs) -> Outcome {
     let mut state = state::read(cx, cluster.name.as_deref(), None).await?;
-    // A topic that has moved to other sets stays at its old set until its messages are consumed.
+    // A topic that has moved to other sets stays at its old set until its messages are consumed. The exported file
+    // should name only the new sets.
     state.forget_leaving_topics();
     let document = export::document(cx, &state.sets).await?;
     let text = serde_yaml_ng::to_string(&document)
@@ -160,8 +161,8 @@ async fn apply(cx: &Context, args: &FileArgs, allow_loss: bool) -> Outcome {
             "nothing is changed, because messages could be lost. If you mean that, use `mqadmin apply --allow-loss`:",
         )?;
     }
-    // Ordered topics are resized first, by a separate procedure that pauses their sends to keep the order. It needs a
-    // catalog.
+    // Ordered topics are resized first, by a separate procedure that pauses their sends to keep the order. That
+    // procedure needs a catalog.
     if let Some(catalog) = &plan.catalog {
         for (topic, planned) in &plan.resizes {
             resize_to(cx, &catalog.cluster, topic, planned).await?;

@@ -41,7 +41,8 @@ pub(super) struct Change {
     pub(super) request: Request,
 }
 
-/// The request that applies a change. It carries only the changed attributes of a topic, group or account, as `+key`.
+/// The request that applies a change. Of the attributes of a topic, group or account, it carries only the changed ones,
+/// as `+key`.
 pub(super) enum Request {
     Topic(FullTopic),
     OrderConfig {

@@ -49,7 +49,7 @@ struct Step<'c> {
     change: &'c Change,
     /// The identical changes of other sets that this request covers too.
     merged_changes: Vec<&'c Change>,
-    /// The sets that get the topic's queues. Empty if the request names no sets.
+    /// The sets that get the topic's queues. Empty unless the step changes a topic through the catalog.
     sets: Vec<&'c str>,
 }
 
@@ -102,7 +102,8 @@ fn steps_by_master(plan: &Plan) -> BTreeMap<&str, Vec<Step<'_>>> {
         steps[index]
             .sets
             .extend(placement.map(|_| master.broker_name.as_str()));
-        // Prefer a master that gets the topic, because a broker validates a topic against its own configuration.
+        // Prefer the master of a set that gets the topic, because a broker validates a topic against its own
+        // configuration.
         steps[index].addr = catalog.proposer_among(steps[index].sets.iter().copied());
     }
     by_master
@@ -121,8 +122,8 @@ pub(super) async fn send<'c>(cx: &Context, plan: &'c Plan) -> SendOutcome<'c> {
         sent.send_in_order(cx, steps).await;
     }
     if let Some(catalog) = plan.catalog.as_ref().filter(|_| !sent.applied.is_empty()) {
-        // With an empty list of kinds, entries that a master has failed to apply are not reported here. `apply` finds
-        // those when it compares the cluster with the file again.
+        // The list of kinds is empty, so the wait does not report entries that a master has failed to apply. `apply`
+        // finds those when it compares the cluster with the file again.
         sent.failures.extend(
             wait_until_applied(
                 cx,

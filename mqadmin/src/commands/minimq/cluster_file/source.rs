@@ -154,7 +154,7 @@ impl SourceFile {
         }
     }
 
-    /// Validates the document with a `Walk`.
+    /// Validates the document with a `Walk`, which also fails at the key path `stop_at` unless that is empty.
     fn walk(&self, stop_at: &[String]) -> Result<(), serde_yaml_ng::Error> {
         let walk = Walk {
             stop_at,

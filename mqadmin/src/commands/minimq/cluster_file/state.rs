@@ -155,8 +155,8 @@ pub(super) async fn read(
                 .get(&master.broker_name)
                 .is_some_and(|set| set.state.is_some() && !set.is_retired())
         });
-        // For `diff` and `apply`, exempt the catalog's sets from the check below: a set that is down gets the changes
-        // from the catalog later.
+        // For `diff` and `apply`, a set of the catalog does not count as unreached in the check below. If it is down,
+        // it gets the changes from the catalog later.
         if file.is_some() {
             cx.reach.forget(catalog.sets.keys());
         }

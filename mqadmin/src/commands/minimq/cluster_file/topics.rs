@@ -42,7 +42,7 @@ pub(super) async fn plan(
     let mut is_resized = false;
     let mut write_queues = WriteQueues::new();
     let catalog = state.catalog.as_ref().filter(|_| has_placements(name));
-    // With a catalog, the risk check identifies a set by its name. Without one, it uses the master's address.
+    // With a catalog, `TopicPlan::risks` identifies a set by its name. Without one, it uses the master's address.
     let id_of = |set: &SetState| match catalog {
         Some(_) => set.master.broker_name.clone(),
         None => set.master.addr.clone(),
@@ -239,8 +239,8 @@ fn path_of<'p>(name: &'p str, entry: &Topic, keys: &[&'p str]) -> Vec<&'p str> {
     }
 }
 
-/// Plans the topic's order configuration to match `write_queues`. The counts of other sets are kept. `requested_order`
-/// turns the configuration on or off; with `None`, it is updated only if it exists.
+/// Plans the topic's order configuration to match `write_queues`. Sets that are not in `write_queues` keep their
+/// counts. `requested_order` turns the configuration on or off; with `None`, it is updated only if it exists.
 async fn plan_order(
     cx: &Context,
     plan: &mut Plan,

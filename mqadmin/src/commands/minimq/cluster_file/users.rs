@@ -1,5 +1,5 @@
-//! Plans the `users` and `quotas` sections. Each change of a user is first applied to a scratch `Users` table, the type
-//! that brokers use, which validates and normalizes it.
+//! Plans the `users` and `quotas` sections. Each change of a user is first applied to a scratch table of the brokers'
+//! type `Users`, so that it is validated and normalized as a broker would do it.
 
 use minimq_common::acl::internal::{UserError, Users};
 use minimq_protocol::body::{AclInfo, Attributes, PolicyEntryInfo, PolicyInfo, UserInfo};

@@ -1,5 +1,6 @@
-//! A *standby* is a folder at a second site that holds an unfinished restore. Every second, `follow` appends what is
-//! new in a set's log at the first site, the *source*. `promote` fences the source, and finishes the restore.
+//! A *standby* is a folder at a second site that holds an unfinished restore of one set. That set, at the first site,
+//! is the *source*. In a *round*, once a second, `follow` appends what is new in the source's log. `promote` fences the
+//! source, and finishes the restore.
 
 mod round;
 mod state;
@@ -232,7 +233,7 @@ pub(crate) async fn drill(cx: &Context, args: &DrillArgs) -> Outcome {
         .with_warnings(damage))
 }
 
-/// Returns a warning if records are damaged.
+/// Copies the standby to a new store at `root`. Returns a warning if records are damaged.
 fn copy_to_store(
     folder: &StandbyFolder,
     state: &State,

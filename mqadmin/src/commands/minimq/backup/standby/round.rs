@@ -27,8 +27,8 @@ use crate::output::text;
 
 /// A long round saves and prints its progress this often.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
-/// How many bytes at the copy's end are compared with the source. That is enough, because logs that have diverged never
-/// match again.
+/// How many bytes at the copy's end are compared with the source. Earlier bytes need no comparison, because logs that
+/// have diverged never match again.
 const COMPARED_BYTES: i64 = 4096;
 
 pub(super) enum RoundFailure {
@@ -78,7 +78,7 @@ impl<'f> Follower<'f> {
         })
     }
 
-    /// Returns the source's log range, which the copy now covers.
+    /// Brings the copy up to date, and returns the source's log range.
     pub(super) async fn round(&mut self, cx: &Context) -> Result<LogRange, RoundFailure> {
         let open = match self.open.take() {
             Some(open) => Some(open),
@@ -123,8 +123,9 @@ impl<'f> Follower<'f> {
             users.write_to_store(&self.folder.root)?;
         }
         self.copy(&source, &mut open, range.end).await?;
-        // Before it deletes old files, the source appends a snapshot and moves their pending timers to the end of its
-        // log. Only now does the copy have those records, so only now may it drop the same files.
+        // Before it deletes old log files, the source appends a snapshot, and moves the pending timers from those files
+        // to the end of its log. The copy has only just received these records, so it could not drop the same files
+        // earlier.
         if range.first > open.state.first {
             (open.state.first, open.state.start_list) = (range.first, open.state.newest_list);
         }
@@ -229,8 +230,8 @@ impl<'f> Follower<'f> {
                 .fail_if_repairable(&checker.damaged_ranges()[known_damage..])
                 .await?;
             open.log.write(offset, &bytes).map_err(store_failure)?;
-            // Do not save when the copy ends at the end of a log file. Its last bytes are then padding, by which
-            // `find_mismatch` could not tell two logs apart.
+            // Do not save when the copy ends at the end of a log file. Its last bytes are then padding, which may be
+            // alike in two logs, so `find_mismatch` could not tell them apart.
             let checked = checker.checked_end();
             if last_progress.elapsed() >= PROGRESS_INTERVAL && checked % file_size != 0 {
                 self.save(open, checked)?;

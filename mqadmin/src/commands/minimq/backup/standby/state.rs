@@ -21,7 +21,7 @@ const STATE_FILE: &str = "state";
 const QUEUE_LIST_PREFIX: &str = "queues-";
 const VERSION: u32 = 1;
 
-/// What the copy has on disk.
+/// The content of the file `state`, which describes the copy on disk.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct State {
@@ -31,9 +31,9 @@ pub(super) struct State {
     pub(super) first: i64,
     /// The end offset of the copied log, always at a record boundary.
     pub(super) end: i64,
-    /// The checksum of the source's queue list from the time when its log began at the offset `first`.
+    /// The checksum that names the queue list from the time when the source's log began at `first`.
     pub(super) start_list: u32,
-    /// The checksum of the newest queue list, which has the deletions of topics.
+    /// The checksum that names the newest queue list, which has the deletions of topics.
     pub(super) newest_list: u32,
     /// `None` until the copy has once reached the end of the source's log. Until then it may lack the broker's
     /// settings.
@@ -181,7 +181,7 @@ impl StandbyFolder {
         Ok(checksum)
     }
 
-    /// The content of the store's file `queues`.
+    /// Joins the two saved queue lists into the content of the store's file `queues`.
     pub(super) fn queue_list(&self, state: &State) -> Result<String, Failure> {
         let read = |checksum| {
             let path = self.queue_list_path(checksum);
