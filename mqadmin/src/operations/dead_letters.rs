@@ -46,8 +46,8 @@ pub(crate) async fn handle(
     if let Some((_, failure)) = failures.pop_if(|_| count == 0) {
         return Err(failure);
     }
-    // Fail if the selection matched nothing although all brokers were read. In a dry run `count` is always 0, so
-    // matches show only in the list of requests that would have been sent.
+    // Fail if the selection matched nothing although all brokers were read. In a dry run `count` is always 0, so a
+    // planned request is the only sign of a match.
     let dry_run_has_matches = !cx.admin.planned().is_empty();
     if count == 0 && !dry_run_has_matches && !selection.is_all() && dead_letters.failures.is_empty()
     {

@@ -139,7 +139,7 @@ impl GroupUpdate<'_> {
         let (done, failures) = cx
             .fan_out(&brokers, |addr| async move {
                 // A patch starts from this master's copy, or else from any other. A full update starts from the
-                // defaults, unless the group exists only at masters outside the target.
+                // defaults. But if only masters outside the target have the group, it starts from their copy.
                 let base = if patch {
                     copies.at(addr)?.or(copies.any_copy())
                 } else {
@@ -200,7 +200,8 @@ pub(crate) async fn delete_group(
         format!("no broker listed a group {group}; `mqadmin group list` shows the groups")
     });
     let catalog = target.catalog(cx).await?;
-    // The routes of the group's topics will be deleted at the name servers, so fail early if they refuse this account.
+    // The routes of the group's topics will be deleted at the name servers, so fail early if the name servers refuse
+    // this account.
     if target.cluster.is_some() && catalog.is_none() {
         cx.admin.check_name_server_access().await?;
     }

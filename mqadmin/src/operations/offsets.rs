@@ -54,9 +54,9 @@ impl<'r> Reset<'r> {
             force,
             for_cpp,
         } = self;
-        // Prepare the command that is suggested if a set is not reached. `SET` stands for that set, so that the others
-        // are not reset again. "Latest" becomes the current time, so that the retry does not skip messages that arrive
-        // in between.
+        // Prepare the command that is suggested if a set is not reached. `SET` stands for that set, so that the other
+        // sets are not reset again. The suggestion gives the current time in place of `LATEST`. Otherwise it would skip
+        // the messages that arrive before it is run.
         let time = if timestamp == times::LATEST {
             text::now_ms()
         } else {

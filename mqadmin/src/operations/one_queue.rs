@@ -35,8 +35,8 @@ pub(crate) struct Position<'p> {
 }
 
 impl<'p> Position<'p> {
-    /// Reads the position. A connected member's report takes precedence over the broker's, because the broker learns of
-    /// the member's progress seconds later.
+    /// Reads the position. If a connected member owns the queue, its report is used, because the broker's stored offset
+    /// is some seconds behind.
     pub(crate) async fn read(
         cx: &Context,
         group: &'p str,
@@ -101,7 +101,7 @@ impl<'p> Position<'p> {
                 )));
             }
             (Some(member_state), _) => member_state.commit_offset..=first_unfinished(&member_state),
-            // The member that did not answer may be the owner.
+            // The member that did not answer may own the queue, so the position is unknown.
             (None, Some(error)) => {
                 return Err(Failure::Refused(format!(
                     "a member of group {group} does not tell where it is; stop it first: {error}"

@@ -55,7 +55,7 @@ pub(super) async fn consumed_in_order(
 }
 
 /// Warns about each ordered topic whose keys would move if these masters gained or lost their write permission. Call it
-/// before that change.
+/// before changing the permission.
 pub(crate) async fn warn_if_permission_moves_keys(
     cx: &Context,
     masters: &[String],

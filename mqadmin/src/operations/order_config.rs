@@ -19,7 +19,7 @@ pub(crate) enum OtherSets {
     Remove,
 }
 
-/// Parses the entries `SET:QUEUES`. Name servers store no other form.
+/// Parses the entries, each of the form `SET:QUEUES`. Malformed entries are skipped, but name servers never store any.
 pub(crate) fn parse_order_config(order_config: &str) -> impl Iterator<Item = (&str, i32)> {
     order_config.split(';').filter_map(|part| {
         let (set, queues) = part.split_once(':')?;
@@ -44,8 +44,8 @@ pub(crate) fn with_queues(
 
 /// Checks that a configuration names only queues that exist. Producers would send to any queue that it names, and fail.
 ///
-/// A mismatch is an error if the catalog lists the topic's queues. If only the route is known, it is a warning, because
-/// a set may just be down.
+/// A mismatch is an error if the catalog lists the topic's queues. If only the route is known, a mismatch is a warning,
+/// because the route omits a set that is down.
 pub(crate) async fn check_queues(
     cx: &Context,
     topic: &str,

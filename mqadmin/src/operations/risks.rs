@@ -132,7 +132,7 @@ impl Risk {
         }
     }
 
-    /// The risks that a change of a group introduces. Those that the group had `before` are omitted.
+    /// The risks that a change of a group introduces. A risk that `before` already has is omitted.
     pub(crate) fn of_group(before: Option<&FullGroup>, after: &FullGroup) -> Vec<Self> {
         let becomes_true =
             |condition: fn(&FullGroup) -> bool| condition(after) && !before.is_some_and(condition);

@@ -60,7 +60,7 @@ where
 }
 
 /// Called before the retention `key` is removed from the catalog, so that each broker's own value applies again. Asks
-/// for confirmation if such a value is shorter.
+/// for confirmation if a broker's own value is shorter than the current one, or unknown.
 pub(crate) async fn confirm_unset(
     cx: &Context,
     brokers: &[String],

@@ -104,9 +104,9 @@ impl<T: NamedConfig> Copies<T> {
                     .or_insert_with(|| value.clone());
             }
         }
-        // Drop the removal of a key that this master lacks but other sets still have. The master would reject it, and a
-        // command that missed a set could not be repeated. If no set has the key, it may be mistyped, so keep the
-        // removal for the broker to reject.
+        // Drop the removal of a key that this master lacks but other sets still have. This happens when the user
+        // repeats a command that missed a set, and this master would reject the removal. If no set has the key, it may
+        // be mistyped, so keep the removal for the broker to reject.
         changes.retain(|prefixed_key, _| {
             let Some(key) = prefixed_key.strip_prefix('-') else {
                 return true;

@@ -132,8 +132,8 @@ impl TopicPlan<'_> {
             .map_or(Some(set), |catalog| catalog.master_of(set))
     }
 
-    /// The risk that messages remain in the queues from `first_queue` on, which would no longer be read. Also `None`
-    /// without a catalog, or if the set's master cannot be asked.
+    /// The risk that messages remain in the queues from `first_queue` on, which would no longer be read. `None` if none
+    /// remain, if there is no catalog, or if the set's master cannot be asked.
     async fn hidden_messages_risk(
         &self,
         cx: &Context,
@@ -167,8 +167,8 @@ impl TopicPlan<'_> {
         {
             return old_hours.map(|old_hours| Risk::ShorterRetention { old_hours });
         }
-        // The master could not be asked. The change is known to be safe only if it raises a retention that the topic
-        // sets itself.
+        // The master could not be asked. The change is known to be safe only if the topic has its own `reserve.time`,
+        // and the new one is longer.
         let is_longer = reserve_hours(before).is_some_and(|old| (1..hours).contains(&old));
         (!is_longer).then(|| Risk::UnknownRetention { set: set.clone() })
     }

@@ -153,9 +153,9 @@ impl TopicUpdate<'_> {
         topic
     }
 
-    /// The new configuration for the master at `addr`. A patch starts from its copy, or else from any other copy. A
-    /// full update starts from the defaults. The exception is a priority topic that exists only at other sets, which
-    /// starts from their copy: each queue is one priority, so all sets need the same number of queues.
+    /// The new configuration for the master at `addr`. A patch starts from that master's copy, or else from any other.
+    /// A full update starts from the defaults. But a priority topic that exists only outside the target starts from the
+    /// copy there. Each of its queues is one priority, so all sets need the same number of queues.
     fn planned(&self, copies: &Copies<FullTopic>, addr: &str) -> Result<TopicConfig, Error> {
         let base = if self.patch {
             copies.at(addr)?.or(copies.any_copy())
@@ -233,7 +233,8 @@ impl TopicUpdate<'_> {
                 .keys()
                 .any(|set| !before.configs_by_set.contains_key(set));
         let step = self.plan_order_step(cx, adds_sets).await?;
-        // Attributes apply to all sets, even if `-b` names a single broker.
+        // Attributes apply to all sets, even if `-b` names a single broker. So check the retention at every set that
+        // has the topic.
         let holders = before.masters_of(before.configs_by_set.keys());
         self.confirm_shorter_retention(cx, &holders, holders.len() < before.configs_by_set.len())
             .await?;
@@ -254,8 +255,8 @@ impl TopicUpdate<'_> {
             Some(_) => before.fetch_attributes(cx, name).await,
             None => None,
         };
-        // The order configuration is replaced only after a complete change of the whole cluster. Otherwise the other
-        // sets keep their entries.
+        // The whole order configuration is replaced only if the command targets the cluster and nothing has failed.
+        // Otherwise the unchanged sets keep their entries.
         let replaces_all = target.broker.is_none() && applied.failures.is_empty();
         // Leaves out the sets that are down.
         let stored = planned
@@ -303,8 +304,8 @@ impl TopicUpdate<'_> {
         Ok(planned)
     }
 
-    /// If no group has read the topic yet, refuses to remove read queues that hold messages. Brokers make this check
-    /// only for the groups that they know.
+    /// If no group has read the topic yet, refuses to remove read queues that hold messages. Brokers would allow that,
+    /// because they check only the lag of existing groups.
     async fn check_unread_queues(&self, cx: &Context, masters: &[String]) -> Result<(), Failure> {
         if self.patch && self.read_queues.is_none() {
             return Ok(());
@@ -387,7 +388,7 @@ impl TopicUpdate<'_> {
             None if self.patch && (self.write_queues.is_some() || adds_sets) => OrderStep::Set,
             None => return Ok(None),
         };
-        // Only an explicit `order` creates a configuration; the other steps need an existing one.
+        // Only `order` set to true creates a configuration. Otherwise a topic without one needs no step.
         if self.order != Some(true) && cx.admin.order_config(self.name).await?.is_none() {
             return Ok(None);
         }

@@ -22,7 +22,7 @@ impl TimeRange {
 
     fn check_order(self, begin_option: &str, end_option: &str) -> Result<Self, Failure> {
         match (self.begin_ms, self.end_ms) {
-            // Negative ends are exempt, because -1 means "no end" in RocketMQ's `mqadmin`.
+            // A negative `end_ms` is accepted, because -1 means "no end" in RocketMQ's `mqadmin`.
             (Some(from), Some(to)) if (0..from).contains(&to) => Err(Failure::Usage(format!(
                 "{begin_option} is after {end_option}, so no message can match"
             ))),

@@ -63,7 +63,8 @@ fn parse_with_hint(text: &str, keywords: &str) -> Result<i64, String> {
     })
 }
 
-/// Parses the delivery time of a timed message. Unlike [`moment`], also accepts times relative to now, such as `+2h`.
+/// Parses the delivery time of a timed message. Unlike [`moment`], also accepts a distance into the future, such as
+/// `+2h`.
 fn due(text: &str) -> Result<i64, String> {
     let now = Timestamp::now().to_zoned(zone());
     parse_due(text, &now).ok_or_else(|| {
@@ -91,7 +92,7 @@ pub(crate) fn days_from_today(word: &str) -> Option<i8> {
     }
 }
 
-/// `tomorrow 08:00`, or `yesterday` for the start of that day.
+/// Parses a day's name with an optional time, such as `tomorrow 08:00`. Without a time, it means the start of that day.
 fn on_named_day(text: &str, now: &Zoned) -> Option<Timestamp> {
     let (day, time) = text.split_once(' ').unwrap_or((text, "00:00"));
     let day = now
@@ -138,8 +139,8 @@ fn parse_time(text: &str, now: &Zoned) -> Option<i64> {
                 // `LATEST` is the only negative number allowed.
                 return Some(ms).filter(|ms| *ms >= LATEST && !NOT_MILLISECONDS.contains(ms));
             }
-            // Accept only negative durations, such as -2h. No message was stored in the future. Besides, 13:00:05 also
-            // parses as a duration, but must be read as a time of day.
+            // Accept only negative durations, such as -2h, because no message was stored in the future. This also lets
+            // 13:00:05, which parses as a positive duration, be read as a time of day below.
             if let Ok(span) = text.parse::<Span>()
                 && span.is_negative()
             {

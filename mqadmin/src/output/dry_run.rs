@@ -14,8 +14,8 @@ const MAX_BODY_CHARS: usize = 200;
 
 pub(crate) fn requests(admin: &Admin) -> Vec<PlannedRequest> {
     let mut planned = admin.planned();
-    // The same request goes to several servers concurrently, and is recorded in random order. Sort consecutive requests
-    // with the same code by address.
+    // The same request goes to several servers concurrently, and is recorded in random order. For a stable output, sort
+    // each run of requests with the same code by address.
     for same_code in planned.chunk_by_mut(|a, b| a.code == b.code) {
         same_code.sort_by(|a, b| a.addr.cmp(&b.addr));
     }

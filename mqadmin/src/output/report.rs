@@ -170,7 +170,8 @@ impl Report {
     }
 
     /// Records whether the item to delete is absent. This matters in a *precheck*, the dry run before the user is asked
-    /// to confirm a command. If the item is absent and nothing has failed, the command is neither confirmed nor run.
+    /// to confirm a command. If the item is absent and nothing has failed, `mqadmin` ends without asking or running the
+    /// command.
     pub(crate) fn found_nothing(mut self, is_absent: bool) -> Self {
         self.found_nothing = is_absent;
         self

@@ -77,7 +77,7 @@ fn drop_optional_columns(
     }
 }
 
-/// Makes a table fit on the screen: removes optional columns, then shortens the widest ones.
+/// Makes a table fit on the screen: removes optional columns, then shortens the widest of the remaining columns.
 pub(crate) fn fit(headings: &mut Vec<&str>, rows: &mut [Row], optional: &[&str], width: usize) {
     drop_optional_columns(headings, rows, optional, width);
     let mut widths = widths(headings, rows);

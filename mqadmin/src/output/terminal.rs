@@ -15,7 +15,8 @@ pub(crate) fn bar(template: &str) -> ProgressBar {
     ProgressBar::no_length().with_style(style)
 }
 
-/// Width of the terminal, or the value of `COLUMNS`. `None` for a file or a pipe, where lines may be long.
+/// The value of `COLUMNS`, or else the terminal's width. `None` if `COLUMNS` is unset and the output goes to a file or
+/// a pipe, where lines may be long.
 pub(crate) fn width() -> Option<usize> {
     let from_env = std::env::var("COLUMNS").ok();
     let from_env = from_env.and_then(|columns| columns.trim().parse().ok());
@@ -53,7 +54,7 @@ pub(crate) async fn wait_for_quit() {
     }
 }
 
-/// Waits for a signal. From then on, the signal no longer has its default effect.
+/// Waits for a signal. Once this has begun to wait, the signal no longer has its default effect.
 async fn wait_for_signal(number: Signal) {
     match signal(SignalKind::from_raw(number.as_raw())) {
         Ok(mut signal) => _ = signal.recv().await,

@@ -60,8 +60,8 @@ pub(crate) async fn find<T: NamedConfig>(
         return Ok(T::list(cx, addr).await?.remove(name));
     }
     match get(cx, addr, name).await {
-        // Getting and listing are separate rights, so try the list. If the list lacks the name, return the denial: the
-        // entry may be hidden.
+        // Getting and listing are separate rights, so try the list. If the list lacks the name, return the denial,
+        // because the entry may exist but be hidden from this account.
         Err(error) if is_denied(&error) => {
             T::list(cx, addr).await?.remove(name).map(Some).ok_or(error)
         }
@@ -69,7 +69,7 @@ pub(crate) async fn find<T: NamedConfig>(
     }
 }
 
-/// Whether a lookup by name is free of side effects. It has none at a mini-MQ broker, but an Apache RocketMQ broker may
+/// Whether a lookup by name is free of side effects. That is so at a mini-MQ broker, but an Apache RocketMQ broker may
 /// create the group that it is asked for. The quota request tells the two apart, since only mini-MQ supports it.
 async fn can_get_by_name(cx: &Context, addr: &str) -> Result<bool, Error> {
     match cx.admin.quotas(addr).await {

@@ -54,8 +54,8 @@ impl Kind {
         Ok(settings)
     }
 
-    /// The settings for which the name servers are authoritative: a topic's `order`, which a broker learns only at its
-    /// next registration.
+    /// The settings that must be read from the name servers. The only one is a topic's `order`, which a broker does not
+    /// learn until its next registration.
     pub(crate) async fn settings_at_name_servers(
         self,
         cx: &Context,

@@ -18,7 +18,7 @@ use crate::failure::Failure;
 /// Long enough for the name servers to elect a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A client for the cluster's catalog. It ignores `--dry-run`, so callers must check that before they write.
+/// A client for the cluster's catalog. It ignores `--dry-run`, so callers must check `cx.dry_run` before they write.
 pub(crate) fn client(cx: &Context, cluster: &str) -> CatalogClient {
     catalog_client(&cx.admin, cluster).retrying_for(cx.common.timeout.unwrap_or(LEADER_TIMEOUT))
 }
@@ -114,8 +114,8 @@ impl SetStatus {
             .is_ok_and(|report| report.standing == CatalogMembership::Lost)
     }
 
-    /// Describes the set's problems, including the catalog entries that it could not apply yet ("pending"). A retired
-    /// set is allowed to be unreachable.
+    /// Describes the set's problems, including the catalog entries that it could not apply yet ("pending"). Being
+    /// unreachable is no problem for a retired set.
     pub(crate) fn problems(&self) -> Vec<String> {
         match &self.report {
             Ok(report) => {

@@ -1,5 +1,5 @@
-//! Creates, changes and deletes topics in a cluster with a catalog. A request to the proposer changes the catalog, and
-//! so also covers the sets that are down.
+//! Creates, changes and deletes topics in a cluster with a catalog. The proposer writes each change to the catalog, so
+//! a set that is down gets the change when it returns.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -65,7 +65,8 @@ impl PlacedTopic {
         }))
     }
 
-    /// The selected sets that have the topic or may get it, each with the topic's current configuration there.
+    /// Those sets of the target that have the topic, or are active and so may get it. Each comes with the topic's
+    /// current configuration there.
     pub(crate) fn sets(&self) -> impl Iterator<Item = (&str, Option<&FullTopic>)> {
         self.target
             .sets_in(&self.catalog)
@@ -185,7 +186,7 @@ pub(crate) fn no_active_set() -> Failure {
     )
 }
 
-/// Deletes a topic at all sets, and waits until they have applied that and its route is gone.
+/// Deletes a topic at all sets. Waits until they have applied the deletion and the topic's route is gone.
 pub(crate) async fn delete(
     cx: &Context,
     catalog: &CatalogView,

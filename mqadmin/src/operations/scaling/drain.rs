@@ -44,8 +44,8 @@ impl Direction {
         }
     }
 
-    /// Whether an ordered topic with these placements is already in the goal state: without write queues at `set` for a
-    /// drain, and with some for a resume.
+    /// Whether an ordered topic with these placements has reached the goal of this direction. After a drain it has no
+    /// write queues at `set`, and after a resume it has some.
     fn is_goal_reached(self, set: &str, placements: &Placements) -> bool {
         placements.get(set).is_some_and(|at_set| at_set.write > 0) == (self == Self::Resume)
     }
@@ -98,7 +98,7 @@ pub(crate) async fn drain_or_resume(
     Ok(moves)
 }
 
-/// Whether a topic with these placements is at `set`, and no other active set can take over its sends.
+/// Whether a topic with these placements has queues at `set`, and no other active set can take over the topic's sends.
 pub(super) fn is_only_set(session: &Session<'_>, set: &str, placements: &Placements) -> bool {
     let takes_sends =
         |placement: &Placement| placement.write > 0 && perm::is_writable(placement.perm);
@@ -201,8 +201,8 @@ async fn plan(
     Ok(moves)
 }
 
-/// The stopped sets on which topics would depend after the drain. If `set` is the only running set that takes a topic's
-/// sends, the topic's other writable sets are included.
+/// The stopped sets to which topics would have to send after the drain. These are the other writable sets of each topic
+/// whose only running writable set is `set`.
 fn stopped_alternative_sets<'s>(
     session: &Session<'_>,
     set: &str,
@@ -243,7 +243,7 @@ impl Planner<'_> {
         let Some(at_set) = entry.sets.get(set).copied() else {
             return Ok(None);
         };
-        // Continue from the target of an interrupted run, if one has left the topic paused.
+        // If an interrupted run has left the topic paused, start from the placements which that run was aiming for.
         let unfinished = entry.resize.as_ref().filter(|_| entry.is_paused());
         let mut to = unfinished.map_or(&entry.sets, |resize| &resize.to).clone();
         let needs_other_set = direction == Direction::Drain && is_only_set(session, set, &to);
@@ -373,7 +373,7 @@ async fn execute_moves(
                 return Err(concurrent_change_error(set));
             }
             entry.sealed = direction == Direction::Drain;
-            // Mark the edit as urgent, so that it may use the reserved space of a full catalog.
+            // An urgent edit is accepted even if the catalog is full, because it may use the catalog's reserved space.
             edits.is_urgent = true;
             edits.set(set, &entry);
             Ok(())
@@ -395,7 +395,8 @@ async fn set_state(session: &Session<'_>, set: &str, direction: Direction) -> Re
             for (topic, entry) in session.all::<TopicEntry>()? {
                 refuse_if_paused_by_other(set, &topic, &entry)?;
             }
-            // The checks have read other entries, so any concurrent change must cause a retry.
+            // The checks above rely on entries that this edit does not write, so any concurrent change of the catalog
+            // must cause a retry.
             edits.needs_same_revision = true;
             edits.is_urgent = true;
             edits.set(

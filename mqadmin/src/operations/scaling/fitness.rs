@@ -1,6 +1,6 @@
-//! Checks whether a set can host a topic. It must keep messages for the topic's retention time, which may need an
-//! archive. If a filter is attached to the topic, it also needs a filter server. Each set configures its own archive
-//! and filter servers.
+//! Checks whether a set can host a topic. The set must keep messages for the topic's retention time, which may need an
+//! archive. If a filter is attached to the topic, the set also needs a filter server. Each set configures its own
+//! archive and filter servers.
 
 use std::collections::BTreeSet;
 

@@ -7,10 +7,11 @@
 //! 3. `Shrinking`: the queues to be removed are still readable.
 //!
 //! A command calls `switch` (steps 1 and 2), `propagate_routes` if it has to wait for producers, and `unpause`.
-//! `unpause` ends the resize, or enters step 3 if there are queues to remove. The caller removes those. All topics of
-//! one command take each step together, so that they share the waits.
+//! `unpause` ends the resize, or enters step 3 if there are queues to remove. The command then removes them itself. All
+//! topics of one command take each step together, so that they share the waits.
 //!
-//! A paused resize is undone with the same calls, in the step `Aborting`: the target is then the old placements.
+//! To undo a paused resize, a command sets the step `Aborting` and makes the same calls. They then lead back to the old
+//! placements.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -208,9 +209,10 @@ pub(super) fn replace_placements(entry: &mut TopicEntry, placements: &Placements
 }
 
 impl Session<'_> {
-    /// Pauses the ordered topics, and gives all topics their new write counts.
+    /// Pauses the ordered topics, and gives all topics their new write queues.
     pub(super) async fn switch(&self, moves: &[TopicMove]) -> Result<(), Failure> {
-        // Wait until the sets are up to date with the catalog, and until a pause would be short.
+        // Wait until the sets are up to date with the catalog, and until the groups' lag is small enough for a short
+        // pause.
         self.wait_until_applied(&sets_of(moves), &[]).await?;
         self.retry(async || self.check_preconditions(moves).await)
             .await?;
@@ -237,7 +239,8 @@ impl Session<'_> {
             }
         })
         .await?;
-        // Store the order configurations first: producers read them when their route changes.
+        // Store the order configurations before the placements, because producers fetch the configuration when they see
+        // the route change.
         self.store_key_mappings(moves).await?;
         self.edit_owned(&paused, &|topic_move, entry| {
             replace_placements(entry, &topic_move.switched_placements())
@@ -254,7 +257,7 @@ impl Session<'_> {
             self.wait_for_clients(self.args.route_wait, "producers to fetch the new routes")
                 .await?;
             // Store the key mappings again. If this command has taken the resize over, the earlier command may have
-            // overwritten them since. If none had to be corrected, the routes are final. Otherwise wait once more.
+            // overwritten them since. If a mapping had to be corrected, wait for the producers again.
             if !self.store_key_mappings(moves).await? {
                 return Ok(());
             }
@@ -361,7 +364,7 @@ impl Session<'_> {
     }
 
     /// Fails if a set cannot keep a topic's messages for their retention time. Also fails if a set gains queues of a
-    /// topic whose filters it cannot run.
+    /// topic whose filters it cannot run, or if a new set fails `check_address`.
     async fn check_capabilities(&self, moves: &[&TopicMove]) -> Result<(), Failure> {
         let mut by_set = BTreeMap::new();
         for topic_move in moves {
@@ -377,7 +380,8 @@ impl Session<'_> {
                 if topic_move.grows_at(set) {
                     by_set[set].check_filters(&topic_move.topic)?;
                 }
-                // `sets` begins with the old sets, so they are all in `by_set`.
+                // A set that is new to the topic is checked against the old sets. `sets()` lists those first, so they
+                // are all in `by_set` by now.
                 if !topic_move.base_entry.sets.contains_key(set) {
                     for other in by_set.values() {
                         by_set[set].check_address(other)?;
@@ -389,8 +393,8 @@ impl Session<'_> {
     }
 
     /// For topics with broadcasting groups, adds the new queues as read-only and waits for the members to find them. A
-    /// broadcasting member starts at the end of a queue that it does not know, so it has to find the new ones while
-    /// they are empty.
+    /// broadcasting member starts at the end of a newly found queue, so it would miss any message that was sent there
+    /// earlier.
     async fn prepare_broadcasters(&self, moves: &[TopicMove]) -> Result<(), Failure> {
         let mut growing = Vec::from_iter(
             moves
@@ -495,8 +499,8 @@ impl Session<'_> {
     }
 
     /// Like `edit_owned`, for an edit that may end the resize. Each refresh of the catalog fails if this run no longer
-    /// owns a topic in `owned_topics`. So the topics are removed from there first, or the end of their resize would
-    /// look like a takeover.
+    /// owns a topic in `owned_topics`. So the topics are first removed from `owned_topics`. Otherwise the end of their
+    /// resize would look like a takeover.
     pub(super) async fn finish_owned(
         &self,
         moves: &[&TopicMove],

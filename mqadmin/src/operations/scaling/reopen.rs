@@ -3,7 +3,7 @@
 //! set with read queues only.
 //!
 //! Those queues are needed only until they are consumed, like the surplus queues of a resize in its step `Shrinking`.
-//! So the placement is added to `from` but not to `to`, as if a resize were about to remove it.
+//! So the placement is added to the resize record's `from` but not to its `to`, as if a resize were about to remove it.
 
 use std::collections::BTreeMap;
 
@@ -35,7 +35,7 @@ pub(super) async fn reopen(session: &Session<'_>, set: &str) -> Result<(), Failu
     }
     let mut placements = BTreeMap::new();
     for (topic, entry) in session.all::<TopicEntry>()? {
-        // The broker counts some messages without reading them. Such an item has no topic, and may belong to any.
+        // The broker counts some messages without reading them. Such an item has no topic, and may belong to any topic.
         let may_belong =
             |item: &RemainingMessages| item.topic.as_ref().is_none_or(|name| *name == topic);
         // The topic was once at this set (`left`), and may have abandoned messages there. As a first guess of its queue
@@ -88,8 +88,9 @@ pub(super) async fn reopen(session: &Session<'_>, set: &str) -> Result<(), Failu
 }
 
 /// Finds a queue count that covers all of the topic's messages at the set, by doubling `queues` until no messages
-/// remain in higher queues. The former count is not recorded. Nor can it be read from the stored queues, because a
-/// timed message may be destined for a queue that is still empty. Too many queues do no harm.
+/// remain in higher queues. The count that the topic had before the set was retired is not recorded. Nor do the
+/// broker's stored queues show it, because a timed message may be destined for a queue that is still empty. Too many
+/// queues do no harm.
 async fn find_covering_queue_count(
     session: &Session<'_>,
     set: &str,

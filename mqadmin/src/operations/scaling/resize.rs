@@ -129,8 +129,8 @@ async fn plan_and_run(
     topic: &str,
     plan: impl FnOnce(&TopicsSnapshot, &TopicEntry) -> Result<TopicMove, Failure>,
 ) -> Result<Resized, Failure> {
-    // Wait until the topic's masters run and have applied the catalog. Whether the topic is ordered depends on how its
-    // groups consume, which only a running master can report.
+    // Wait until the topic's masters are up and have applied the catalog. Whether the topic is ordered depends on how
+    // its groups consume, which only a running master can report.
     let known = session.get::<TopicEntry>(topic)?.unwrap_or_default();
     session
         .wait_until_applied(&known.sets.keys().map(String::as_str).collect(), &[])
@@ -313,14 +313,14 @@ async fn run(session: &Session<'_>, change: TopicMove) -> Result<Resized, Failur
     Ok(Resized { change, remains })
 }
 
-/// Removes the old queues once they are consumed, and waits for that as long as every group with messages left has
-/// connected consumers. Otherwise it keeps the queues, and returns what is left in them.
+/// Removes the old queues once they are consumed. It waits as long as every group with messages left has connected
+/// members. If any messages have no connected consumer, it keeps the queues and returns what is left in them.
 async fn remove_old_queues(
     session: &Session<'_>,
     change: &TopicMove,
 ) -> Result<Vec<RemainingMessages>, Failure> {
-    // `switched` is the current placements: the target, plus the old queues as read-only. Fail if a set with old queues
-    // was excluded with `--without`, since they cannot be checked for messages.
+    // `switched` is the current placements: the target, plus the old queues as read-only. Fail if `--without` excludes
+    // a set that has old queues, since those queues cannot be checked for messages.
     let switched = change.switched_placements();
     if let Some(set) = session
         .skipped_sets

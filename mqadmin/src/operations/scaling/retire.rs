@@ -1,6 +1,6 @@
 //! `broker retire`: marks a drained set as retired in the catalog, and removes its placements from all topics.
 //!
-//! Remains block the retirement, unless the user gives up their kind with `--abandon`.
+//! A set that still has remains cannot be retired, unless the user names each kind of them in `--abandon`.
 
 use std::collections::BTreeSet;
 
@@ -55,8 +55,7 @@ pub(crate) async fn retire(
         // Count again: until it was retired, the set accepted messages that consumers sent back for a retry.
         remains = count_remains(session, set).await?;
     }
-    // If messages remain that the user has not abandoned, fail with the set in the state `Draining`. This undoes a
-    // retirement made above.
+    // If messages remain that the user has not abandoned, set the state back to `Draining` and fail.
     if let Err(failure) = ensure_all_abandoned(set, &remains, abandoned) {
         write_state(session, set, SetState::Draining).await?;
         return Err(failure);
@@ -65,8 +64,8 @@ pub(crate) async fn retire(
     Ok(remains)
 }
 
-/// Fails unless the drain has finished: the set is sealed, no resize has paused one of its topics, and no topic has
-/// queues only on this set.
+/// Fails unless the drain has finished: the set is sealed, no resize has paused one of its topics, and another active
+/// set can take the sends of each topic.
 fn check_drained(session: &Session<'_>, set: &str) -> Result<(), Failure> {
     let undrained = |why: String| {
         Err(Failure::Refused(format!(
@@ -175,7 +174,7 @@ async fn remove_placements(session: &Session<'_>, set: &str) -> Result<(), Failu
                         // Take the resize over: the command that started it would otherwise put the set's queues back.
                         resize.owner = session.run_id;
                     }
-                    // If the resize has reached its target by losing this set, end it.
+                    // If removing this set was all that the resize had left to do, end the resize.
                     entry.resize.take_if(|resize| resize.to == entry.sets);
                     edits.set(&topic, &entry);
                 }

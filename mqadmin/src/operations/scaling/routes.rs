@@ -26,8 +26,8 @@ pub(super) type OrderConfigs = BTreeMap<String, String>;
 pub(super) struct KeyMapping<'m> {
     pub(super) topic: &'m str,
     pub(super) queues: WriteQueues<'m>,
-    /// Whether a broker set stops accepting the topic's sends. The topic then needs an order configuration: without
-    /// one, a strictly ordered producer assumes that the set is merely down, and still maps keys to it.
+    /// Whether a broker set stops accepting the topic's sends. The topic then needs an order configuration. Without
+    /// one, a producer that keeps strict order assumes that the set is merely down, and still maps keys to it.
     pub(super) removes_broker_set: bool,
 }
 
@@ -41,8 +41,8 @@ impl KeyMapping<'_> {
     }
 }
 
-/// Fails unless every name server serves routes. The probe asks for the empty topic name; "not found" counts as
-/// success.
+/// Fails unless every name server serves routes. It asks each for the route of the empty topic name, and "not found"
+/// counts as success.
 pub(super) async fn check_name_servers(session: &Session<'_>) -> Result<(), Failure> {
     for server in name_servers(session).await {
         route_at(session, &server, "").await?;
@@ -140,8 +140,8 @@ async fn check_route(
     let mut found: WriteQueues<'_> = counts
         .filter(|(set, count)| *count > 0 && session.require_broker_set(set).is_ok())
         .collect();
-    // The operation may skip broker sets that have no master. Do not compare those: they are missing from the route, or
-    // a slave keeps their old queues in it.
+    // Do not compare the skipped sets, which have no master. Such a set is missing from the route, or its slave still
+    // registers the old queues.
     found.retain(|set, _| !session.is_skipped(set));
     expected.retain(|set, _| !session.is_skipped(set));
     if found != expected {
@@ -199,8 +199,8 @@ async fn name_servers(session: &Session<'_>) -> BTreeSet<String> {
             );
         }
     }
-    // Add the peers only if the command line omits some name servers, because this machine may be unable to reach the
-    // peers' addresses.
+    // Add the peers only if the command line omits some name servers. Otherwise keep to the given addresses, because
+    // this machine may be unable to reach the reported ones.
     if peers.len() > servers.len() {
         servers.extend(peers);
     }

@@ -54,8 +54,8 @@ pub(crate) struct ScalingArgs {
 }
 
 impl ScalingArgs {
-    /// The defaults for commands that resize implicitly and have none of these options. The timeout is shorter, since
-    /// their users expect no long wait.
+    /// The defaults for commands that resize a topic as a side effect, such as `topic alter`, and have none of these
+    /// options. `wait` is shorter, since their users expect no long wait.
     pub(super) fn implied(cluster: &str) -> Self {
         Self {
             cluster: Some(cluster.to_owned()),
@@ -127,7 +127,7 @@ impl<'c> Session<'c> {
     /// Updates the cached catalog. Fails if another command has taken over a resize of this run.
     pub(super) async fn refresh(&self) -> Result<(), Failure> {
         let mut read = Read::default();
-        // Name the cached version, to get only the changes since. Revision 0 means that nothing is cached yet.
+        // Name the cached version, to get only the later changes. Revision 0 means that nothing is cached yet.
         read.known =
             Some(self.content.borrow().version.clone()).filter(|version| version.revision > 0);
         let update = self.client.read(&read).await?;
@@ -189,7 +189,8 @@ impl<'c> Session<'c> {
             .collect()
     }
 
-    /// Runs `edit` on the current catalog and proposes its edits, repeating until it changes nothing more.
+    /// Runs `edit` on the current catalog and proposes its edits. Repeats both steps until `edit` finds nothing left to
+    /// change.
     pub(super) async fn edit_catalog(
         &self,
         edit: &dyn Fn(&mut Edits) -> Result<(), Failure>,
@@ -353,7 +354,7 @@ impl<'c> Session<'c> {
     }
 
     /// Extends a failure's message with the topics that this run leaves paused, and the `mqadmin` command (`undo`) that
-    /// resumes them.
+    /// unpauses them.
     pub(super) fn with_paused_topics(&self, failure: Failure, undo: &str) -> Failure {
         let mut topics = self.all::<TopicEntry>().unwrap_or_default();
         topics.retain(|_, entry| entry.is_paused() && self.owns(entry));

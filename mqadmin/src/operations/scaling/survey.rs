@@ -18,7 +18,7 @@ use crate::queries::placements::has_placements;
 
 #[derive(Default)]
 pub(super) struct TopicsSnapshot {
-    /// The catalog's topic entries, and synthesized entries for auto-created topics.
+    /// The catalog's topic entries. For an auto-created topic, an entry is built from the masters' answers.
     pub(super) topics: BTreeMap<String, TopicEntry>,
     pub(super) order_configs: OrderConfigs,
     /// The capabilities of each set that has a master and is not retired.
@@ -44,7 +44,7 @@ impl TopicsSnapshot {
                         snapshot.add_set(session, set, &addr).await?;
                     }
                 }
-                // The catalog's entries replace those synthesized from the masters' answers.
+                // The catalog's entries replace those built from the masters' answers.
                 snapshot.topics.extend(session.all()?);
                 Ok(snapshot)
             })

@@ -145,8 +145,8 @@ fn add_members_from_election_state(set: &mut BrokerSet, elected: &ReplicasInfo) 
 /// there is no such node.
 ///
 /// Comparing addresses is not enough: a broker that sets `brokerIP1` registers under an address that differs from the
-/// one in `--peers`. So nodes are matched by id. A node's id comes from the first source that has one: its own report,
-/// the election state, or the position of its address in `--peers`.
+/// one in `--peers`. So nodes are matched by id. A node's id comes from the first source that has one: the node's own
+/// report, the election state, or the position of its address in `--peers`.
 fn advertised_addr<'s>(set: &'s BrokerSet, list: &Deployment, id: i64) -> Option<&'s str> {
     let id_of = |node: &Node| {
         let listed = (0..)
@@ -162,8 +162,8 @@ fn advertised_addr<'s>(set: &'s BrokerSet, list: &Deployment, id: i64) -> Option
             .iter()
             .find(|node| node.peer.is_none() && id_of(node) == id)
     };
-    // While the name servers have no leader, a registered but unreachable broker has no known id. If no node has this
-    // id, assume that such a node is the peer. Otherwise the same broker would be listed twice.
+    // While the name servers have no leader, a registered but unreachable broker has no known id. So if no node has
+    // this id, take a node without an id as the peer. Otherwise the same broker would be listed twice.
     unmatched_with_id(Some(id))
         .or_else(|| unmatched_with_id(None))
         .map(Node::addr)

@@ -107,8 +107,9 @@ impl ClusterState {
             .iter()
             .map(|server| server.group_size)
             .max()?;
-        // Count the lost voters among the nodes, if these run name servers: a `minimq node` process knows all its
-        // peers. Otherwise only the name servers that `mqadmin` was given are known.
+        // If the nodes run name servers, count the lost voters among the nodes. That covers all voters, because a
+        // `minimq node` process knows all its peers. Otherwise only the name servers that `mqadmin` was given are
+        // known.
         let lost = if self.nodes().any(|node| node.name_server_addr().is_some()) {
             self.nodes().filter(|node| node.has_lost_vote()).count()
         } else {

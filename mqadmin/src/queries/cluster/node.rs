@@ -138,7 +138,7 @@ impl Node {
     }
 
     /// Whether the node has a name server that cannot vote in elections. If that server was not queried, it is assumed
-    /// to vote while the node runs.
+    /// to be able to vote as long as the node is running.
     pub(super) fn has_lost_vote(&self) -> bool {
         self.name_server_addr().is_some()
             && !self
@@ -182,8 +182,8 @@ impl Node {
     }
 
     /// Whether the set could rely on this node after losing another. The node must be able to store messages, and be
-    /// either in sync or merely slow. It is merely slow if its disk reports a failure, but is neither full nor hung.
-    /// Such a node rejoins the in-sync replicas when it is needed.
+    /// either in sync or merely slow. A disk problem counts as mere slowness if the disk is neither full nor hung. A
+    /// slow node rejoins the in-sync replicas when the set needs it.
     pub(super) fn is_dependable(&self) -> bool {
         let can_store = !self.is_disk_full()
             && !self.disk_hangs()

@@ -61,7 +61,7 @@ impl BrokerSet {
     }
 
     /// Sets `has_closed_routes` from the route of the topic that is named after the set. Skips a draining or retired
-    /// set, whose routes are closed on purpose.
+    /// set, which is read-only on purpose.
     pub(super) async fn check_routes(&mut self, cx: &Context, topology: &Topology) {
         let is_active = |catalog: &CatalogView| {
             catalog
