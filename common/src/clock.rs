@@ -47,8 +47,8 @@ impl Clock {
         (Self(Source::Manual(time.clone())), time)
     }
 
-    /// Reads the wall clock and the monotonic clock. For a manual clock, `set_ms` and `advance` move both, and
-    /// [`ManualTime::step_ms`] moves only the wall clock.
+    /// Reads the wall clock and the monotonic clock. For a manual clock, `ManualTime::set_ms` and `ManualTime::advance`
+    /// move both readings, and [`ManualTime::step_ms`] moves only the wall clock.
     #[doc(hidden)]
     #[must_use]
     pub fn read(&self) -> ClockReading {

@@ -1,5 +1,5 @@
 //! Configuration keys and command-line options of the gRPC proxy. They are in this shared crate because a broker can
-//! run an embedded proxy, and accepts them too.
+//! run an embedded proxy, and so needs the same keys and options.
 
 use std::ffi::OsString;
 use std::net::IpAddr;

@@ -16,8 +16,8 @@ use crate::unidentified::{EvictionToken, UnidentifiedConnections};
 /// The maximum size of a request's head in bytes, and the maximum number of its headers.
 const MAX_HEAD: usize = 64 * 1024;
 const MAX_HEADERS: usize = 100;
-/// How many bytes of a refused request are still read and discarded. Browsers show the answer only after they have sent
-/// everything.
+/// How many bytes of a refused request are still read and discarded. A browser shows the refusal only after it has sent
+/// its whole request.
 const MAX_DRAINED_BYTES: u64 = 64 << 20;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -141,8 +141,8 @@ impl From<Response> for Reply {
     }
 }
 
-/// Serves the connections of one port: does the TLS handshake, and limits the connections that have not sent a request
-/// yet.
+/// Serves the connections of one port: does the TLS handshake, and limits the number of connections that have not sent
+/// a request yet.
 #[derive(Default)]
 pub struct HttpAcceptor {
     tls: Option<Arc<Acceptor>>,
@@ -210,8 +210,8 @@ impl HttpAcceptor {
         A: FnOnce(Request) -> F,
     {
         let (tls, eviction) = (self.tls.clone(), self.awaiting_request.add());
-        // While `eviction` is alive, the connection can be evicted: closed to make room for a newer one. That cancels
-        // the `CancellationToken` inside.
+        // While this connection holds the token `eviction`, the acceptor may evict it to make room for a newer one. The
+        // acceptor does so by cancelling the token, which ends the future below.
         let cancellation = (*eviction).clone();
         let exchange = async move {
             let stream = match tls {

@@ -59,7 +59,8 @@ crate::config! {
     }
 }
 
-/// A checked filter, as in `info,minimq_store=debug`.
+/// A validated value of the key `logLevel`: a level, and optionally levels for single modules, as in
+/// `info,minimq_store=debug`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogFilter(String);
 
@@ -146,8 +147,8 @@ impl Logging {
 }
 
 /// Builds the filter from `level` and two per-module defaults, which apply unless `level` names those modules. The
-/// audit log stays at `info`. openraft is off, because it logs every request to an unreachable name server. The name
-/// server itself logs the important Raft events.
+/// audit log stays at `info`. The Raft library openraft is silenced, because it writes a line for each request that
+/// fails to reach a name server. The name server itself logs the important Raft events.
 fn build_filter(level: &LogFilter) -> Result<EnvFilter, ParseError> {
     EnvFilter::try_new(format!("openraft=off,audit=info,{}", level.0))
 }

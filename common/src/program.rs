@@ -102,7 +102,7 @@ impl Options {
     /// nothing.
     ///
     /// # Errors
-    /// The error of `check`, or the file sets nothing.
+    /// The error of `check`, or a message that the configuration file sets no key of this program.
     pub fn test<T: Section>(
         &self,
         config: &Config<T>,
@@ -256,8 +256,9 @@ pub fn block_on(
     result
 }
 
-/// Awaits `stop`, a server's shutdown, for at most `drain` plus a grace period. `stop` must give in-flight requests
-/// `drain` to finish, and then close their connections by force. It returns the number of those connections.
+/// Awaits `stop`, a server's shutdown, for at most `drain` plus `SHUTDOWN_GRACE`. `stop` must wait up to `drain` for
+/// in-flight requests, and then close the remaining connections by force. Its result is the number of connections that
+/// it closed by force.
 pub async fn close_connections(drain: Duration, stop: impl Future<Output = usize> + Send) {
     let stop = async {
         let cut_off = stop.await;

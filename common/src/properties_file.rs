@@ -1,9 +1,9 @@
 //! Java's `.properties` format. Reads a file as `java.util.Properties` does, and changes single keys while comments,
 //! order and blank lines stay as they are.
 //!
-//! Bytes that are valid UTF-8 are read as UTF-8, others as ISO-8859-1. Unchanged lines are written back byte for
-//! byte. [`PropertiesFile::set`] writes ASCII with `\uXXXX`, which is the same in both encodings. A file in UTF-16 is
-//! written back in UTF-8. [`mod@crate::config`] defines the keys.
+//! A file is read as UTF-8 if valid, and otherwise as ISO-8859-1. Unchanged lines are written back byte for byte.
+//! [`PropertiesFile::set`] writes ASCII with `\uXXXX`, which is the same in both encodings. A file in UTF-16 is written
+//! back in UTF-8. [`mod@crate::config`] defines the keys.
 
 use std::fmt::Write as _;
 
@@ -48,7 +48,8 @@ enum Line {
     Entry {
         /// All lines of the entry, with their line ends.
         raw: String,
-        /// Length of `raw` up to the value, if key and separator are on the first line.
+        /// The length of the text before the value in `raw`. `None` unless the key and its `=` or `:` are on the first
+        /// line.
         prefix_len: Option<usize>,
         key: String,
         value: String,
@@ -149,7 +150,8 @@ impl PropertiesFile {
         for line in &self.lines {
             let (Line::Other(raw) | Line::Entry { raw, .. }) = line;
             if self.latin1 {
-                // In such a file each char came from one byte, or is ASCII written by `set`.
+                // In a file in ISO-8859-1, each char came from one byte or is ASCII written by `set`, so it fits into a
+                // byte.
                 bytes.extend(raw.chars().map(|c| u8::try_from(c).unwrap_or(b'?')));
             } else {
                 bytes.extend_from_slice(raw.as_bytes());
@@ -227,7 +229,7 @@ fn escaped_key_prefix(key: &str, ascii_only: bool) -> String {
     out + "="
 }
 
-/// Appends an escaped value. Only leading spaces need escapes, because a parser would skip them.
+/// Appends an escaped value. Spaces are escaped only at its start, where a parser would skip them.
 fn escape_into(out: &mut String, value: &str, ascii_only: bool) {
     let mut leading = true;
     for c in value.chars() {

@@ -2,8 +2,8 @@
 //! build uses the fallbacks if the environment variable `PORTABLE_CALLS` is set, so that tests cover them.
 //!
 //! fsync needs no wrapper: on macOS, `File::sync_data` and `File::sync_all` flush the drive's cache (`F_FULLFSYNC`).
-//! `msync` does not flush that cache, but the message store does not need it to: [`writes_in_place`] is false on macOS,
-//! so the store writes and syncs through file handles instead of mappings.
+//! `msync`, which syncs a mapping, does not flush that cache. That does no harm: [`writes_in_place`] is false on macOS,
+//! so the message store writes and syncs through file handles there.
 #![cfg_attr(not(target_os = "linux"), allow(unused_variables))]
 
 use std::fs::File;
@@ -45,7 +45,8 @@ fn was_supported(result: rustix::io::Result<()>) -> io::Result<bool> {
     }
 }
 
-/// Preallocates the blocks of a range. Returns `false` if that is unsupported, and the caller must write zeros instead.
+/// Preallocates the blocks of a range. Returns `false` if that is unsupported. The caller must then write zeros
+/// instead.
 pub fn allocate(file: &File, offset: u64, len: u64) -> io::Result<bool> {
     on_linux!({
         was_supported(rustix::fs::fallocate(
@@ -64,7 +65,7 @@ pub fn allocate(file: &File, offset: u64, len: u64) -> io::Result<bool> {
     Ok(true)
 }
 
-/// Fills a range with zeros. Returns `false` if that is unsupported, and the caller must write the zeros.
+/// Fills a range with zeros. Returns `false` if that is unsupported. The caller must then write the zeros.
 pub fn zero(file: &File, offset: u64, len: u64) -> io::Result<bool> {
     on_linux!({
         use rustix::fs::{FallocateFlags, fallocate};
@@ -110,8 +111,8 @@ pub(crate) fn read_uncached(
 ) -> io::Result<Option<usize>> {
     on_linux!({
         use rustix::fs::{Mode, OFlags, open};
-        // Setting `O_DIRECT` on this descriptor would affect all its users, so reopen the file. Going through `/proc`
-        // works even if it is deleted.
+        // Setting `O_DIRECT` on this descriptor would affect all its users, so reopen the file. The path in `/proc`
+        // works even if the file has been deleted.
         let path = format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(file));
         let flags = OFlags::RDONLY | OFlags::DIRECT | OFlags::CLOEXEC;
         match open(path, flags, Mode::empty())
@@ -126,7 +127,8 @@ pub(crate) fn read_uncached(
     Ok(None)
 }
 
-/// `O_DIRECT` needs an offset, a length and an address in memory that are multiples of the disk's block size.
+/// Reads whole blocks, because `O_DIRECT` needs an offset, a length and an address in memory that are multiples of the
+/// disk's block size.
 #[cfg(target_os = "linux")]
 fn read_aligned(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
     const BLOCK: usize = 4096;
@@ -172,7 +174,7 @@ fn fsync_recursively(path: &Path) -> io::Result<()> {
         }
         Ok(rustix::fs::fsync(File::open(path)?)?)
     })();
-    // Retention may delete a file meanwhile.
+    // A file that is gone is no error, because retention may have deleted it meanwhile.
     synced.or_else(|error: io::Error| {
         if error.kind() == ErrorKind::NotFound {
             Ok(())
@@ -184,7 +186,7 @@ fn fsync_recursively(path: &Path) -> io::Result<()> {
 
 /// Whether the file system overwrites allocated blocks in place, so that such a write needs no free space. That holds
 /// for ext2 to ext4, XFS and tmpfs. btrfs, ZFS, bcachefs and APFS use new blocks for each write. For FUSE, overlayfs
-/// and network file systems it is unknown.
+/// and network file systems the behaviour is unknown, so the result is false.
 pub fn writes_in_place(file: &File) -> io::Result<bool> {
     on_linux!({
         // The `statfs` magic numbers of ext2 to ext4, XFS and tmpfs.
@@ -230,7 +232,7 @@ pub fn time_since_boot() -> Duration {
     read(ClockId::Monotonic)
 }
 
-/// The address of a Unix socket that leaves no file behind.
+/// The address of a Unix socket in Linux's abstract namespace. Such a socket leaves no file behind.
 pub fn socket_without_file(name: &str) -> io::Result<SocketAddr> {
     on_linux!({ <SocketAddr as std::os::linux::net::SocketAddrExt>::from_abstract_name(name) });
     Err(ErrorKind::Unsupported.into())

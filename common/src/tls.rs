@@ -36,7 +36,7 @@ pub fn values<T: Section>(keys: &T) -> impl Fn(&str) -> Option<String> + use<T> 
 }
 
 /// Returns a problem description for health reports if the server's certificate has expired. Returns `None` if
-/// certificate verification is off (the default), because an expired certificate then still works.
+/// certificate verification is off (the default), because connections then work even with an expired certificate.
 #[cfg(feature = "monitoring")]
 pub fn trouble(keys: &impl Section) -> Option<String> {
     let value = values(keys);

@@ -1,5 +1,6 @@
 //! Limits the *unidentified* connections of a listener: those that were accepted, but have not yet sent a request or
-//! handshake. Evicting the oldest keeps silent connections from using up the server's capacity.
+//! handshake. At the limit, the oldest is *evicted* (closed). This keeps silent connections from using up the server's
+//! capacity.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
@@ -16,8 +17,8 @@ pub type EvictionToken = Arc<CancellationToken>;
 pub struct UnidentifiedConnections(VecDeque<Weak<CancellationToken>>);
 
 impl UnidentifiedConnections {
-    /// Registers a connection. At the limit, cancels the token of the oldest. A real client sends its request at once,
-    /// so idle connections cannot lock it out.
+    /// Registers a connection. At the limit, cancels the token of the oldest connection. A real client sends its
+    /// request before it becomes the oldest, so idle connections cannot lock it out.
     pub fn add(&mut self) -> EvictionToken {
         // Forget the connections that have dropped their token, because they have identified themselves or closed.
         self.0.retain(|other| other.strong_count() > 0);

@@ -22,7 +22,7 @@ use crate::clock::Clock;
 use crate::properties_file::{PropertiesFile, append_pair};
 use crate::similar;
 
-/// The values at one moment. Cheap to get. Do not keep it across an await.
+/// The configuration's values at one moment. Cheap to get. Do not keep it across an await.
 pub type Snapshot<T> = Guard<Arc<T>>;
 
 /// A server's validation hook: computes values that depend on several keys, and rejects contradictions. Called at
@@ -44,7 +44,7 @@ struct State {
     /// Keys that were changed at run time, but that the environment or the command line will set again at the next
     /// start.
     overridden_at_start: HashMap<&'static str, Origin>,
-    /// The keys of the overlay, each with the local value that the overlay hides.
+    /// The keys of the overlay, each with its local value, which is restored when the overlay is replaced.
     overlaid: HashMap<&'static str, String>,
     /// Unknown keys in the order in which they were read.
     unknown: Vec<(String, String)>,
@@ -53,8 +53,8 @@ struct State {
 }
 
 impl State {
-    /// Returns `values` with the current overlay replaced by `overlay`, and the local values that the new overlay
-    /// hides.
+    /// Returns a copy of `values` in which `overlay` replaces the current overlay. Also returns the new content of
+    /// `overlaid`.
     fn replace_overlay<T: Section>(
         &self,
         values: &T,
@@ -103,8 +103,8 @@ pub struct Change {
 pub struct Update {
     /// Changed values, including derived ones, in the order of declaration.
     pub changed: Vec<Change>,
-    /// Changed keys that the environment or command line had set at startup. That source will override the saved change
-    /// at the next start, so the caller should log a warning.
+    /// Keys that this update changed, but that the environment or the command line set at startup. The next start will
+    /// undo their change, so the caller should log a warning.
     pub overridden_at_start: Vec<(&'static str, Origin)>,
 }
 
@@ -230,7 +230,7 @@ impl<T: Section> Config<T> {
         }
     }
 
-    /// The values now. Takes no lock and changes no shared counter, so it is fast on every thread.
+    /// The current values. Takes no lock and changes no reference count, so threads do not slow each other down.
     #[must_use]
     #[doc(hidden)]
     pub fn get(&self) -> Snapshot<T> {
@@ -285,8 +285,8 @@ impl<T: Section> Config<T> {
         self.update(&PropertiesFile::parse(text)?)
     }
 
-    /// Changes values at run time: all of them or none. They are first saved to the properties file, whose other lines
-    /// stay as they are. A key that has no effect is accepted only with its current value.
+    /// Changes values at run time: all of them or none. The new values are first saved to the properties file, whose
+    /// other lines stay as they are. A key that mini-MQ ignores is accepted only with its current value.
     ///
     /// # Errors
     /// [`UpdateError`]: a key is unknown or cannot be changed, a value is wrong, values contradict each other, or the
@@ -302,7 +302,7 @@ impl<T: Section> Config<T> {
             let key = find_key::<T>(entry.key)
                 .ok_or_else(|| UpdateError::Unknown(entry.key.to_owned()))?;
             if !key.mutable {
-                // Tolerate a key that has no effect if the entry only repeats its current value.
+                // Tolerate an ignored key if the entry only repeats its current value.
                 let mut candidate = T::clone(&old);
                 if key.ignored.is_some()
                     && candidate
@@ -470,7 +470,7 @@ pub trait LayeredConfig<T>: Sized {
     /// Replaces the overlay, whose values must be valid. A later update of a key removes that key from the overlay.
     fn set_overlay(&self, overlay: &[(&str, &str)]) -> Update;
 
-    /// The values that [`Self::set_overlay`] would give.
+    /// Returns the values as they would be after [`Self::set_overlay`], but changes nothing.
     fn with_overlay(&self, overlay: &[(&str, &str)]) -> T;
 
     /// Whether the value of this key comes from the overlay.
@@ -594,7 +594,8 @@ impl<T: Section> Loader<T> {
                 reason,
             });
         }
-        // A remark about clamping or syntax becomes a warning, or part of the error if parsing fails.
+        // The value may have to be clamped, or may contain quotes or a `#` comment. `remark` then says so. It becomes a
+        // warning, or part of the error if the value cannot be parsed.
         let (effective_value, remark) = match adapted::clamped(key.name, value) {
             Some(clamped) => (clamped.value, Some(clamped.reason)),
             None => (value, literal_syntax_warning(value)),
@@ -647,7 +648,7 @@ fn last_of_each_key<T: Section>(
     effective
 }
 
-/// The unparsed effective value of a key, or else its default. `None` if that is blank.
+/// The text of a key's setting in `given`, or else of the key's default. `None` if the text is blank.
 fn effective_value_of<T: Section>(
     given: &[(Option<&'static Key>, RawSetting)],
     name: &str,

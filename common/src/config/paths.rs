@@ -75,8 +75,8 @@ fn expand_one(
     Ok(expanded + rest)
 }
 
-/// Whether the list has a path with `~` or `$` that exists without being expanded. Releases up to 0.1.1 expanded
-/// nothing, and may have put a store there.
+/// Whether a path in the list contains `~` or `$`, and exists on disk under that literal name. Releases up to 0.1.1 did
+/// not expand paths, and may have put a store there.
 pub(super) fn exists_as_written(list: &str) -> bool {
     let paths = list.split(',').map(str::trim);
     paths
@@ -84,9 +84,9 @@ pub(super) fn exists_as_written(list: &str) -> bool {
         .any(|path| Path::new(path).exists())
 }
 
-/// Looks for the ACL file under RocketMQ's home folder, then beside the configuration file. Returns `None` if the
-/// server should use `DEFAULT_ACL_FILE` in the working directory. That is so if that file has entries, or if neither of
-/// the other two exists.
+/// Looks for the ACL file under RocketMQ's home folder, then beside the configuration file. `None` tells the server to
+/// use `DEFAULT_ACL_FILE` in the working directory. That default is used if it has entries, or if the search finds
+/// nothing.
 pub(super) fn find_acl_file(
     rocketmq_home: Option<String>,
     config_file: Option<&Path>,

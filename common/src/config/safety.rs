@@ -16,7 +16,8 @@ const CHECKSUM_ADVICE: &str = "only bodies have a checksum; checkCRCOnRecover=tr
 const STORE_FORMAT_ADVICE: &str = "mini-MQ keeps the files of RocketMQ 4.x; start it with an empty store, or as a \
     slave of this broker";
 
-/// Each row has a key, its harmless values, and advice on what to use instead.
+/// RocketMQ's keys for features that mini-MQ lacks or configures differently. Each row has a key, its harmless values,
+/// and advice on what to use instead.
 const UNSUPPORTED_KEYS: &[(&str, &[&str], &str)] = &[
     ("enableDLegerCommitLog", &["false"], ELECTION_ADVICE),
     ("enableSlaveActingMaster", &["false"], ELECTION_ADVICE),
@@ -88,7 +89,8 @@ pub(super) fn rejection_reason(key: &str, value: &str) -> Option<String> {
     if value.is_empty() {
         return security_reason;
     }
-    // A misspelt unsupported key that is set to `true` is rejected too.
+    // A key of `UNSUPPORTED_KEYS` is rejected unless its value is harmless. A misspelling of such a key is rejected if
+    // its value is `true`.
     let similar_key = most_similar(key, UNSUPPORTED_KEYS.iter().map(|(name, ..)| *name));
     let similar_key = similar_key.filter(|similar_key| {
         similar_key.len().abs_diff(key.len()) <= 1 && value.eq_ignore_ascii_case("true")

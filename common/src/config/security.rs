@@ -1,6 +1,6 @@
-//! Detects settings that request access control or TLS under a key that this program does not read. They stop the
-//! startup, because the server would be less secure than its operator believes. They are recognized by the words in the
-//! key's name, since no list of keys could have every spelling.
+//! Detects settings that request access control or TLS under a key that this program does not read. Such settings stop
+//! the startup, because the server would be less secure than its operator believes. They are recognized by the words in
+//! the key's name, since no list of keys could have every spelling.
 
 pub(super) const SECRET_MASK: &str = "******";
 
@@ -46,7 +46,7 @@ const AFFIXES: &[&str] = &[
     "certpath",
     "keypath",
 ];
-/// A key with one of these words in its name requests security when its value is false.
+/// A key with one of these words in its name requests security when its value is false, as in `allowAnonymous=false`.
 const NEGATIONS: &[&str] = &[
     "test",
     "disable",
@@ -85,7 +85,8 @@ pub(super) fn rejection_reason(key: &str, value: &str) -> Option<&'static str> {
         return None;
     };
     let requests_security = match value.trim().to_ascii_lowercase().as_str() {
-        // A single word without a value is a section heading of another file format, such as YAML's `tls:`.
+        // A single word without a value is probably a heading in another file format, such as YAML's `tls:`, so it
+        // counts as a request for security.
         "" => words.len() == 1,
         "false" | "disabled" | "none" | "off" => has_word(NEGATIONS),
         "true" => !has_word(NEGATIONS),

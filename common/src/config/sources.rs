@@ -159,8 +159,8 @@ impl Sources {
         names.filter(is_misspelt).map(warning).collect()
     }
 
-    /// Warns of each `-D` option for Java, since mini-MQ ignores them all. Even `user.home` is ignored: applying it
-    /// would move the store of an existing server.
+    /// Warns of each `-D` option for Java, since mini-MQ ignores them all. Even `user.home` is ignored, because an
+    /// existing server would otherwise look for its store in another folder.
     fn java_property_warnings(&self) -> Vec<Warning> {
         let mut warnings = Vec::new();
         for (variable, options) in &self.environment {
@@ -269,13 +269,14 @@ pub struct RawSetting {
 }
 
 const ENV_PREFIX: &str = "MINIMQ_";
-/// RocketMQ's scripts take the `tls.` keys from these variables.
+/// The environment variables whose options RocketMQ's start scripts pass to Java. RocketMQ's users set the `tls.` keys
+/// there.
 const JAVA_OPTIONS: [&str; 2] = ["JAVA_OPT", "JAVA_OPT_EXT"];
-/// Values that turn a feature on. An unknown `MINIMQ_` variable is checked as a security setting only if it has one of
-/// them. A variable with another value may belong to another program. For example, Kubernetes sets
-/// `MINIMQ_SERVICE_PORT_TLS` for a service named `minimq`.
+/// Values that turn a feature on. An unknown `MINIMQ_` variable counts as a request for security only if it has one of
+/// these values. Otherwise it may belong to another program. For example, Kubernetes sets `MINIMQ_SERVICE_PORT_TLS` for
+/// a service named `minimq`.
 const ENABLING_VALUES: [&str; 6] = ["true", "yes", "on", "1", "enforcing", "require"];
-/// These resemble keys, but are read by `mqadmin`.
+/// Variables that look like misspelt keys, but cause no warning because `mqadmin` reads them.
 const CLIENT_VARIABLES: [&str; 2] = ["MINIMQ_ACCESS_KEY", "MINIMQ_SECRET_KEY"];
 
 fn known_variables<T: Section>() -> Vec<String> {

@@ -11,7 +11,7 @@ use tracing_subscriber::registry::LookupSpan;
 use crate::escape::{escape_line, escape_lines};
 
 /// A `tracing` formatter whose output is escaped. For text logs, wrap only the field formatter: escaping the whole
-/// event would destroy the ANSI colour of the level. For JSON logs, wrap the event formatter, because its own escaping
+/// event would destroy the ANSI colour of the level. For JSON logs, wrap the event formatter, because JSON's escaping
 /// misses control characters above U+001F.
 pub(super) struct Escaped<F>(pub(super) F);
 

@@ -17,8 +17,8 @@ use tracing_subscriber::layer::{Context, Layer};
 const FIRST_COUNT_DELAY: Duration = Duration::from_secs(5);
 /// The interval of later repeat counts. A line that has not occurred for this long is forgotten.
 const COUNT_INTERVAL: Duration = Duration::from_secs(60);
-/// The number of distinct texts tracked for one call site. Further texts share one count. Without a limit, clients
-/// could flood the log by making up topic or group names.
+/// The maximum number of distinct texts that one call site may log. Further texts are only counted together. Without a
+/// limit, clients could flood the log by making up topic or group names.
 const MAX_VARIANTS: usize = 10;
 /// The same limit for errors. It is higher, because each error may report a different loss of data.
 const MAX_ERROR_VARIANTS: usize = 100;
@@ -57,7 +57,7 @@ impl RepeatFilter {
         FinalCounts(self.clone())
     }
 
-    /// Returns whether the line should be logged.
+    /// Records that a line has occurred. Returns true if the line should be logged, and false if it is only counted.
     fn record_occurrence(&self, metadata: &Metadata<'_>, text: String, now: Instant) -> bool {
         let level = *metadata.level();
         let max_variants = if level == Level::ERROR {
@@ -146,7 +146,8 @@ impl<S: Subscriber> Layer<S> for RepeatFilter {
     }
 }
 
-/// The text by which lines are compared. Omits what differs on each retry: the request id and the peer's port.
+/// The text by which lines are compared. It omits what differs each time a client retries: the request id (field
+/// `request` or `opaque`) and the peer's port.
 #[derive(Default)]
 struct ComparisonText(String);
 

@@ -53,8 +53,9 @@ pub(super) async fn serve(
             None => return,
             Some(Ok((stream, _))) => {
                 let (shared, scrapes) = (shared.clone(), scrapes.clone());
-                // A scrape keeps its permit until its answer is written, which is after the handler returns. So the
-                // handler puts the permit into a slot that the connection's task owns.
+                // A scrape must keep its permit of `scrapes` until the answer is written, which happens after the
+                // handler below has returned. So the handler puts the permit into a slot that the connection's task
+                // owns.
                 let permit_slot = Arc::new(OnceLock::new());
                 let held_permit = permit_slot.clone();
                 let exchange =
@@ -131,7 +132,7 @@ async fn answer(request: Request, shared: &Arc<MonitoringState>) -> Response {
         "/masterz" if shared.monitored().is_master() => Response::text("200 OK", "master\n"),
         "/masterz" => Response::text("503 Service Unavailable", "no master\n"),
         "/readyz" => {
-            // A check may wait for the disk.
+            // The role's health checks may wait for the disk, so they run on a thread that may block.
             let monitored = shared.monitored();
             let checked = tokio::task::spawn_blocking(move || readiness(&monitored.problems()));
             checked.await.unwrap_or_else(|error| {

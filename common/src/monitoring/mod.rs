@@ -1,8 +1,8 @@
 //! Metrics and health of a role over HTTP: `/metrics` for Prometheus, `/healthz` (the process runs), `/readyz` (the
 //! role is ready, or why not) and `/masterz` (the broker is a master).
 //!
-//! A role implements [`Monitored`]. Its values are only read when a client requests them, so monitoring costs nothing
-//! otherwise.
+//! A role implements [`Monitored`]. The role's health and metrics are read only when a client requests them, so
+//! monitoring costs nothing otherwise.
 
 mod http;
 mod keys;
@@ -35,8 +35,8 @@ pub use server::Served;
 pub struct Trouble {
     /// A human-readable description.
     pub reason: String,
-    /// The role is only waiting for other servers. It is still reported as ready, because an orchestrator may start
-    /// those servers only after this one is ready.
+    /// The role is only waiting for other servers. Such a role is still reported as ready, because an orchestrator may
+    /// start those servers only after this one is ready.
     pub is_waiting: bool,
 }
 
@@ -90,8 +90,8 @@ pub fn security_warnings(access: Option<&AccessControl>, tls: &ClientTls) -> Vec
     list.problems
 }
 
-/// A role whose health and metrics are served. During startup, the implementor may be just the part of the role that
-/// already runs.
+/// A role whose health and metrics are served. While a role is starting, a stand-in may implement this trait until
+/// `Monitoring::show` replaces it.
 ///
 /// `ready`, `trouble` and `problems` describe the same health in rising detail. By default, `trouble` is derived from
 /// `ready`, and `problems` from `trouble`. So a role that can fail in only one way implements just `ready`. Any other
@@ -140,7 +140,7 @@ pub trait Monitored: Send + Sync + 'static {
 pub struct Node {
     /// Cluster; `None` if the role belongs to none.
     pub cluster: Option<String>,
-    /// Type of the role: `broker`, `nameserver` or `filtersrv`.
+    /// Type of the role: `broker`, `nameserver`, `proxy` or `filtersrv`.
     pub kind: &'static str,
     /// Name or address of the role.
     pub id: String,
@@ -174,11 +174,11 @@ impl Drop for Monitoring {
 }
 
 struct MonitoringState {
-    /// `None` after the stop.
+    /// `None` once `Monitoring` has been dropped.
     listener: Mutex<Option<Listener>>,
     monitored: RwLock<Arc<dyn Monitored>>,
     labels: Vec<(String, String)>,
-    /// Limit of the number of series with the same name.
+    /// The maximum number of series of one metric.
     series_limit: usize,
     /// The metrics for which a warning about dropped series has been logged.
     warned_metrics: Mutex<BTreeSet<String>>,

@@ -74,8 +74,8 @@ impl Figure for Total {
     }
 }
 
-/// A value with the label `quantile`. It is untyped, because a gauge must not have that label and the encoder does not
-/// support summaries.
+/// A value with the label `quantile`. Its metric has the type `unknown`, because a gauge must not have that label and
+/// the encoder does not support summaries.
 #[derive(Debug, Clone, Copy)]
 pub struct Quantile(pub f64);
 
@@ -141,7 +141,8 @@ impl Series<'_> {
             help,
             i64::from(list.failures().next().is_none()),
         )?;
-        // Start each impact at 0, so that a query can distinguish "no problems" from "no data".
+        // Write a series for each impact even if its count is 0, so that a query can distinguish "no problems" from "no
+        // data".
         let mut counts: BTreeMap<_, i64> = Impact::ALL
             .iter()
             .map(|impact| ((*impact, ProblemKind::Server), 0))
@@ -176,8 +177,8 @@ impl<F: Figure> Family<'_, F> {
     /// # Errors
     /// Writing failed.
     pub fn add<const N: usize>(&mut self, labels: [(&str, &str); N], sample: F) -> fmt::Result {
-        // Every built-in label name must be reserved, so that the labels that operators configure cannot collide with
-        // it.
+        // Every built-in label name must be in `RESERVED_LABELS`, so that the labels that operators configure cannot
+        // collide with it.
         debug_assert!(
             labels
                 .iter()

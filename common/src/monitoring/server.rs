@@ -11,8 +11,8 @@ use super::{
     Histogram, Monitored, Monitoring, MonitoringError, MonitoringKeys, Node, Series, Trouble,
 };
 
-/// A role with the request latencies of its server. The reference to the role is weak, because the role may stop during
-/// a scrape.
+/// Wraps a role, and adds the request latencies of its server to the role's metrics. The reference to the role is weak,
+/// because the role may stop during a scrape.
 pub struct Served<R> {
     role: Weak<R>,
     latencies: Arc<Latencies>,

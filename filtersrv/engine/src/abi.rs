@@ -5,7 +5,7 @@
 //! which copy the parts of the message that it needs into its memory.
 //!
 //! Selectors and imports may be added within ABI 1. That is safe, because an older server refuses a module with an
-//! unknown import, and names that import. Changing the meaning of an existing one needs a new `MARKER`.
+//! unknown import, and names that import. Changing the meaning of an existing selector or import needs a new `MARKER`.
 
 use std::ops::Range;
 
@@ -15,8 +15,9 @@ pub const MARKER: &str = "minimq_filter_abi_1";
 /// error of the filter.
 pub const FILTER: &str = "filter";
 /// Exports of type `() -> ()` that initialise the runtime of the module's language. Go, Emscripten and C++ emit
-/// `_initialize` for a WASI reactor. The linker generates `__wasm_call_ctors`, which `_initialize` calls. The host
-/// calls only one of them, `_initialize` if the module has it, and does so before it calls any other export.
+/// `_initialize` when they build a library for WASI (a "reactor"). The linker generates `__wasm_call_ctors`, which
+/// `_initialize` calls. So the host calls `_initialize` if the module has it, and otherwise `__wasm_call_ctors`. It
+/// does so before it calls any other export.
 pub const SET_UP: [&str; 2] = ["_initialize", "__wasm_call_ctors"];
 /// An optional export that is called once for each instance: `() -> i32`. If it returns a negative value, the instance
 /// is not used.
@@ -33,7 +34,8 @@ pub const ABORT: (&str, &str) = ("env", "abort");
 ///
 /// - `property(name, name_len, out, capacity)` copies at most `capacity` bytes of a value, and returns its whole
 ///   length.
-/// - `property_i64(name, name_len, out)` and `property_f64` store the value as a number, and return 0.
+/// - `property_i64(name, name_len, out)` and `property_f64` parse the value as a number, write it to `out`, and return
+///   0.
 /// - `property_count()` and `property_name(index, out, capacity)` list the properties.
 /// - `text(selector, out, capacity)` and `number(selector, out)` fetch the message's other fields.
 /// - `body(from, out, len)` copies a part of the decompressed body, and returns the number of bytes copied.
@@ -117,13 +119,14 @@ pub const BODY_NOT_DECODABLE: i32 = -5;
 
 /// Selectors of `text`.
 pub mod text {
-    /// The message's topic. For a retry, a deployed filter gets the topic to which it is attached.
+    /// The message's topic. For a retried message, a deployed filter gets the topic to which the filter is attached,
+    /// and not the retry topic.
     pub const TOPIC: i32 = 0;
     /// The consumer group that the filter serves.
     pub const GROUP: i32 = 1;
     pub const TAGS: i32 = 2;
     pub const KEYS: i32 = 3;
-    /// The unique key if there is one, otherwise the offset message id.
+    /// The id that the producer gave the message (property `UNIQ_KEY`), or else the text of `OFFSET_MESSAGE_ID`.
     pub const MESSAGE_ID: i32 = 4;
     /// `ip:port` of the producer.
     pub const BORN_HOST: i32 = 5;
@@ -148,7 +151,7 @@ pub mod number {
     pub const STORED_MS: i32 = 4;
     /// The application's flag.
     pub const FLAG: i32 = 5;
-    /// The flag word as stored.
+    /// RocketMQ's system flags, as stored.
     pub const SYS_FLAG: i32 = 6;
     /// Failed deliveries so far.
     pub const RECONSUME_TIMES: i32 = 7;

@@ -7,15 +7,15 @@ use minimq_protocol::internal::sql::DEFAULT_MAX_BODY;
 /// Limits of an engine. Sizes in bytes.
 #[derive(Debug, Clone)]
 pub struct EngineConfig {
-    /// The maximum size of a module's binary. The same number also bounds compilation work: a module may have about
-    /// this many instructions. The values that calls and branches pass count too.
+    /// The maximum size of a module's binary. The same number also limits the work of compiling: a module may have
+    /// about this many instructions, and each value that a call or branch passes adds to the count.
     pub max_module_size: usize,
     /// The maximum number of functions in a module.
     pub max_functions: usize,
     /// The maximum code size of one function.
     pub max_function_size: usize,
-    /// The maximum memory of an instance. The limit grows by this amount for every 256 KiB of the message body that the
-    /// filter reads.
+    /// The maximum memory of an instance. The same amount is granted again for every 256 KiB of the message body that
+    /// the filter reads.
     pub max_memory: usize,
     /// The maximum number of elements in an instance's WebAssembly table.
     pub max_table_elements: usize,
@@ -25,7 +25,7 @@ pub struct EngineConfig {
     pub max_total_memory: usize,
     /// The maximum size of a message body after decompression.
     pub max_body_size: usize,
-    /// The CPU time that a filter may use for one message. The limit grows by this amount for every 64 KiB of the body
+    /// The CPU time that a filter may use for one message. The same time is granted again for every 64 KiB of the body
     /// that the filter reads. Decompressing the body does not count.
     pub message_timeout: Duration,
     /// The total CPU time for initialising an instance: the module's WebAssembly start function, and its exported

@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use crate::explained::describe_code;
 
-/// The subscription that a filter belongs to. The filter can read each part.
+/// The subscription that a filter belongs to. The filter can read the group and the class name.
 #[derive(Debug, Clone, Default)]
 pub struct FilterContext {
-    /// Topic of the subscription. (The filter can also read the message's own topic.)
+    /// Topic of the subscription. A deployed filter gets it as the topic of a retried message. Otherwise filters get
+    /// the message's own topic.
     pub topic: Arc<str>,
     /// Consumer group.
     pub group: Arc<str>,

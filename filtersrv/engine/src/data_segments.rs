@@ -19,8 +19,8 @@ pub(crate) fn merge_segments(module: &[u8]) -> Option<Vec<u8>> {
             Payload::DataCountSection { .. } => return None,
             Payload::DataSection(segments) if segments.count() >= MIN_SEGMENTS => {
                 let later_sections = module.get(segments.range().end..)?;
-                // The gaps between segments are filled with zeros. Limit the size, so that a small module cannot become
-                // huge.
+                // The gaps between segments are filled with zeros. Limit the size of the merged segment, so that a
+                // small module cannot become huge.
                 let image = memory_image(segments, 2 * module.len())?;
                 let mut section = ONE_SEGMENT_AT_ZERO.to_vec();
                 append_with_length(&mut section, &image);
@@ -31,7 +31,8 @@ pub(crate) fn merge_segments(module: &[u8]) -> Option<Vec<u8>> {
                 return Some(merged);
             }
             other => {
-                // The parser's ranges exclude headers, so the next section's header starts at the end of this section.
+                // A section's range omits the section's own header, so `section_start` is taken from the end of the
+                // section before.
                 section_start = other
                     .as_section()
                     .map_or(section_start, |(_, range)| range.end)

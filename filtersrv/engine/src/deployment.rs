@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 use crate::observer::Observer;
 
-/// This many log lines wait for `take_lines`. Older ones are discarded.
+/// The maximum number of log lines that are kept for `take_lines`. Older ones are discarded.
 const MAX_BUFFERED_LINES: usize = 20;
 
 /// The parameters and buffered log lines of a filter that is attached to a group.

@@ -74,7 +74,7 @@ struct Signatures {
     functions: Vec<u32>,
 }
 
-/// The number of values that a branch to a label passes, and whether the label begins a loop.
+/// A block that a branch can target. `values` is the number of values that such a branch passes.
 struct Label {
     values: u64,
     is_loop: bool,
@@ -185,8 +185,8 @@ impl Signatures {
                 break;
             }
         }
-        // Where control flow merges, the compiler may need a phi node for each used local. Charge 1/16 unit for each
-        // pair of a used local and a basic block.
+        // Where control flow merges, the compiler may need a phi node for each local that is used. So add one unit for
+        // every 16 combinations of such a local and a basic block.
         Ok(effort + locals.min(local_uses) * blocks / 16)
     }
 }

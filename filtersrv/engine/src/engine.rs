@@ -39,11 +39,11 @@ impl Engine {
             .wasm_multi_value(true)
             .wasm_simd(true)
             .cranelift_nan_canonicalization(true)
-            // A copy-on-write image of a module's data needs a file descriptor for each module. Instances are created
-            // too rarely to justify that.
+            // Wasmtime could initialise an instance's memory faster from a copy-on-write image, but each module's image
+            // needs a file descriptor. Instances are created too rarely to justify that.
             .memory_init_cow(false);
-        // If the process has a limit on its address space (`ulimit -v`), reserve only the memory that is used. By
-        // default wasmtime reserves 4 GiB per instance, to avoid bounds checks, which could exceed the limit.
+        // By default wasmtime reserves 4 GiB of address space per instance, to avoid bounds checks. If the process's
+        // address space is limited (`ulimit -v`), that may be too much, so reserve only the memory that is used.
         if rustix::process::getrlimit(rustix::process::Resource::As)
             .current
             .is_some()
@@ -93,8 +93,8 @@ impl Engine {
     }
 
     /// Checks and compiles an upload, and creates an instance as a test. The upload is in binary form, in text form, or
-    /// base64 of the binary form. While a filter is in use, the same bytes are not compiled again. This can take
-    /// seconds, so do not call it on a network thread.
+    /// base64 of the binary form. While a filter is in use, the same bytes are not compiled again. Compiling can take
+    /// seconds, so do not call this on a network thread.
     pub fn compile(&self, upload: &[u8]) -> Result<Arc<Filter>, CompileError> {
         let hash = FilterHash::of(upload);
         if let Some(filter) = self.find(&hash) {

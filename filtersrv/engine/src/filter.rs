@@ -42,7 +42,7 @@ pub(crate) struct EngineState {
     pub(crate) linker: Linker<Host>,
     pub(crate) ticker: Arc<Ticker>,
     pub(crate) budget: Arc<Budget>,
-    /// The references are weak, so a filter is found here only while it is in use.
+    /// The compiled filters by hash. The references are weak, so a filter is found here only while it is in use.
     pub(crate) filters: Mutex<HashMap<FilterHash, Weak<Filter>>>,
 }
 

@@ -62,8 +62,8 @@ pub(crate) struct Host {
     message: Option<MessageView<Bytes>>,
     /// How many bytes of the body the filter has copied, capped at the body's length.
     body_bytes_read: usize,
-    /// True for the engine's default time limit, which grows with `body_bytes_read`. False for a fixed limit that the
-    /// caller has set.
+    /// Whether the time limit grows with `body_bytes_read`. The engine's default limit does, but a limit that the
+    /// caller has set stays fixed.
     pub(crate) time_limit_scales: bool,
     pub(crate) panic_text: Option<String>,
     /// The filter's explanation of the error that it returns.
@@ -129,7 +129,7 @@ impl Host {
         }
     }
 
-    /// Logs each output line that `bytes` complete.
+    /// Appends `bytes` to what the guest has printed on `stream`, and logs each line that is now complete.
     pub(crate) fn print(&mut self, stream: Stream, bytes: &[u8]) {
         for (index, piece) in bytes.split(|byte| *byte == b'\n').enumerate() {
             if index > 0 {
@@ -218,7 +218,8 @@ impl MemoryLimit {
 
 pub(crate) struct Limits {
     pub(crate) reservation: Reservation,
-    /// Set when the budget granted memory but allocating it failed.
+    /// Set when the budget granted memory but allocating it failed. The instance must then give that amount back to the
+    /// budget.
     pub(crate) grow_failed: bool,
     /// The limit that refused a request for more memory, if any.
     pub(crate) refused_by: Option<MemoryLimit>,
