@@ -376,8 +376,8 @@ fn push_refusal(
     push_answer_parts(frames, connection, to, code, Some(remark), header, &[]);
 }
 
-/// If the outbox has no room for the frames, answers "system busy" (2) instead. If it has no room for that either, the
-/// peer has stopped reading, and the connection is closed.
+/// Queues the answers in `frames`. If the outbox has no room for them, each request in `to` gets `SYSTEM_BUSY` instead.
+/// If there is no room for those refusals either, the peer has stopped reading, and the connection is closed.
 fn send_or_busy(connection: &Connection, frames: &mut FrameBuffer, to: &[RequestId]) {
     let Err(error) = connection.send(frames) else {
         return;

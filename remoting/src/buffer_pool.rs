@@ -37,15 +37,15 @@ pub(crate) fn take(class: usize) -> BytesMut {
         .unwrap_or_else(|| BytesMut::with_capacity(CLASSES[class].0))
 }
 
-/// Frees the buffer instead of pooling it if frames that were split from it are still in use, if it fits no class, or
-/// if the pool is full.
+/// Returns a buffer to the pool. The buffer is freed instead if frames that were split from it are still in use, if it
+/// fits no class, or if the pool is full.
 pub(crate) fn recycle(mut buffer: BytesMut) {
     buffer.clear();
     if buffer.capacity() > 2 * CLASSES[LARGEST_CLASS].0 {
         return;
     }
-    // `try_reclaim` recovers the space of frames that were split off, which may raise the capacity, so the limit is
-    // checked again.
+    // `try_reclaim` recovers the space of frames that were split off. That may raise the capacity, so the check above
+    // is repeated before the buffer is pooled.
     for class in (0..CLASSES.len()).rev() {
         let (size, max_pooled) = CLASSES[class];
         if buffer.try_reclaim(size) {

@@ -55,7 +55,7 @@ struct Table {
     /// Calls without an outcome.
     waiting: usize,
     last_opaque: i32,
-    /// The start of the first call since bytes were last received, in microseconds after `Calls::base`.
+    /// When the first call after the last received bytes began, in microseconds after `Calls::base`.
     unanswered_since: u64,
     /// Set when a call has timed out: the time from which the peer's silence is measured, in microseconds after
     /// `Calls::base`.
@@ -234,7 +234,7 @@ impl Calls {
     }
 
     pub(crate) fn forget(&self, opaque: i32) {
-        // Dropped after the lock is released, like the waker in `poll`.
+        // The call holds a waker, so it is dropped only after the lock is released. `poll` gives the reason.
         let _call = {
             let mut table = self.table.lock();
             let call = table.take(opaque);

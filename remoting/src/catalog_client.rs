@@ -173,8 +173,7 @@ impl CatalogClient {
     }
 
     /// Uploads a whole new catalog as a draft, split into as many requests as its size needs. It takes effect with
-    /// `publish`. `version` is the new catalog's version, and `replaces` is the version of the existing catalog, if
-    /// any.
+    /// `publish`. `version` is the new catalog's version. `replaces` is the version of the existing catalog, if any.
     ///
     /// # Errors
     /// [`Refusal`].

@@ -73,7 +73,8 @@ struct Inner {
     tls_connector: Option<Connector>,
     /// Opens a pipe to a server in this process. Tried before TCP.
     dialer: Option<Dialer>,
-    /// Takes over connecting, for example to go through a gateway. It calls back into `Client::dial`.
+    /// If set, it opens all connections, for example to lead them through a gateway. It reaches each address through
+    /// `Client::dial`.
     opener: OnceLock<Box<dyn Opener>>,
     peers: DashMap<Arc<str>, Arc<Peer>>,
 }
@@ -274,7 +275,7 @@ impl Client {
         opener.open(addr, attempt).await.map(NewConnection::accept)
     }
 
-    /// Bypasses the opener and the backoff.
+    /// Opens a new connection to `addr` directly, without the opener and without the backoff.
     pub(crate) async fn dial(
         &self,
         addr: &str,

@@ -211,7 +211,9 @@ impl Connection {
         self.queue(frames, self.shared.params.limits.outbox_bytes, false)
     }
 
-    /// Fails if more than `limit` bytes would be unwritten. `urgent` frames are not refused when the budget is used up.
+    /// Moves `frames` to the outbox. Fails if the connection would then have more than `limit` unwritten bytes. Also
+    /// fails if the shared budget is used up, unless the frames are `urgent`. Neither limit applies while nothing is
+    /// queued.
     pub(crate) fn queue(
         &self,
         frames: &mut FrameBuffer,
@@ -454,7 +456,8 @@ impl Connection {
         &self.shared.params.limits
     }
 
-    /// Waits until the connection is to be closed. Used before its task starts.
+    /// Waits until the connection is asked to close or to drain. The server uses this during the TLS handshake, before
+    /// the connection's task has started.
     pub(crate) async fn close_requested(&self) -> CloseReason {
         poll_fn(|cx| {
             self.shared.waker.register(cx.waker());

@@ -190,7 +190,7 @@ impl FrameBuffer {
         }
     }
 
-    /// Returns how many of `slices` it has filled.
+    /// Points `slices` at the first pieces, for a vectored write. Returns how many slices it has filled.
     pub(crate) fn slices<'a>(&'a self, slices: &mut [IoSlice<'a>; MAX_SLICES]) -> usize {
         let mut heads = &self.heads[..];
         let mut used = 0;

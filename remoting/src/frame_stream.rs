@@ -116,7 +116,7 @@ impl FrameStream {
     /// Wraps a socket. `prefix` has the bytes that were already read from it.
     ///
     /// # Errors
-    /// The budget has no room.
+    /// The budget for partly received frames has no room.
     pub fn from_socket(socket: Stream, prefix: &[u8], budget: &FrameBudget) -> io::Result<Self> {
         let mut stream = Self::new(SocketOrPipe::Left(socket), budget);
         stream.reader.prepare_read()?.extend_from_slice(prefix);

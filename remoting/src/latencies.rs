@@ -1,5 +1,6 @@
-//! Histograms of request latency, by request code and answer code (`RemotingMetricsManager` of RocketMQ 5.3.3).
-//! A *class* is a histogram bucket. A server measures only after [`Server::measure`](crate::Server::measure).
+//! Histograms of request latency, by request code and answer code (`RemotingMetricsManager` of RocketMQ 5.3.3). In the
+//! names below, *class* means a histogram bucket. A server measures only after
+//! [`Server::measure`](crate::Server::measure).
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};

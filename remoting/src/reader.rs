@@ -16,7 +16,7 @@ use minimq_protocol::frame::{self, Check};
 use crate::budget::Budgets;
 use crate::buffer_pool;
 
-/// While a connection waits for the rest of a frame, up to this many bytes do not count against the budget.
+/// While a connection waits for the rest of a frame, a buffer of at most this size does not count against the budget.
 const MAX_UNBUDGETED_BYTES: usize = 16 << 10;
 /// After this many reads in a row that fill little of the buffer, a smaller buffer is used.
 const SHRINK_AFTER: u8 = 16;
@@ -129,7 +129,7 @@ impl Reader {
         }
     }
 
-    /// The frame includes its length field. `None` means that more bytes are needed.
+    /// Takes the next complete frame, including its length field. `None` means that more bytes are needed.
     pub(crate) fn next_frame(&mut self) -> Result<Option<Bytes>, FrameError> {
         match frame::check(&self.buffer, self.max_frame_len)? {
             Check::Incomplete { need } => {

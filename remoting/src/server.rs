@@ -203,7 +203,7 @@ impl ServerHandle {
     }
 
     /// Stops accepting at once. Gives each connection up to `drain` to finish its requests, and then closes those that
-    /// are still open. Returns their number. The ports are free afterwards.
+    /// are still open. Returns how many connections it had to close in that way. The ports are free afterwards.
     pub async fn shutdown(&self, drain: Duration) -> usize {
         self.stop.cancel();
         let deadline = Instant::now() + drain;

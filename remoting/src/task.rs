@@ -45,7 +45,7 @@ const YIELD_AFTER_BYTES: usize = 512 << 10;
 const MAX_DISCARDED_BYTES: usize = 1 << 20;
 /// After a shutdown, the peer has this long to read its last answers and to close the connection.
 const LINGER: Duration = Duration::from_secs(2);
-/// The wait for `LINGER` ends sooner if the peer sends nothing for this long.
+/// The task stops waiting before `LINGER` has passed if the peer sends nothing for this long.
 const LINGER_IDLE_TIMEOUT: Duration = Duration::from_millis(250);
 
 pub(crate) struct Task<S: Service> {
@@ -67,7 +67,7 @@ struct Io {
     wakers: Vec<Waker>,
     /// Set to the earliest deadline of a call. Made at the first call.
     timer: Option<Pin<Box<Sleep>>>,
-    /// How many bytes of the output are currently charged to the budget.
+    /// How many bytes of `output` the shared budget currently counts. `update_budget` brings this number up to date.
     budgeted_bytes: usize,
     /// Whether the stream may hold back written bytes until it is flushed.
     unflushed: bool,
@@ -364,7 +364,8 @@ impl Io {
             Poll::Pending if self.output.len() < connection.limits().pause_bytes / 2 => {
                 Poll::Ready(Ok(()))
             }
-            // Frames queued meanwhile stay in the outbox and do not wake this task, but a request to close does.
+            // This function leaves `notified` set, so further frames wait in the outbox without waking this task. A
+            // request to close still wakes it.
             Poll::Pending => Poll::Pending,
         }
     }

@@ -20,7 +20,7 @@ pub(super) struct ConnectionThreads {
 
 struct Thread {
     runtime: Handle,
-    /// The thread's connections each hold a clone, which counts them.
+    /// Each connection of this thread holds a clone, so the reference count tells how many connections the thread has.
     connection_token: Arc<()>,
     /// Dropping this sender stops the thread.
     _stop_tx: oneshot::Sender<()>,

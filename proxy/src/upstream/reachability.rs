@@ -52,8 +52,8 @@ impl Reachability {
         matches!(outage, Outage::NoBrokerAnswers(_)).then(|| outage.to_string())
     }
 
-    /// Describes a partial outage: a master of the proxy's cluster is unreachable, while another master answers. A
-    /// proxy embedded in a broker can reach that broker, and yet fail to reach the others.
+    /// Describes a partial outage: a master of the proxy's cluster is unreachable, while another master answers. All
+    /// masters of that cluster are probed, because a proxy that runs inside a broker may reach only that broker.
     pub(crate) fn partial_outage(&self) -> Option<String> {
         self.partial_outage.lock().clone()
     }

@@ -102,7 +102,8 @@ impl Route {
 
 #[derive(Default)]
 struct CachedTopic {
-    /// The route, and when a call last caused it to be fetched. If that was long ago, the route is unused.
+    /// The route, and when a call last caused it to be fetched. `maintain` evicts the route as unused once that time is
+    /// `route_retention` ago.
     cached: Mutex<Option<(Arc<Route>, Instant)>>,
     /// Locked during a fetch. After a success, it holds the time at which that fetch began. After a failure, it holds
     /// the time of the failure and the error.
@@ -113,7 +114,7 @@ pub(crate) struct Routes {
     client: Client,
     timings: Timings,
     name_servers: Vec<String>,
-    /// `rocketMQClusterName`.
+    /// The setting `rocketMQClusterName`: the cluster to which this proxy belongs.
     cluster_name: Option<String>,
     /// The index of the name server to ask first: normally the one that answered last.
     preferred_name_server: AtomicUsize,
@@ -229,7 +230,8 @@ impl Routes {
         let mut request = Command::request(request::GET_ROUTEINFO_BY_TOPIC)
             .with_ext("topic", topic)
             .with_ext(WITH_ABSENT_SETS, "true");
-        // A name server gives other clients the address of the load balancer, but the proxy needs the master itself.
+        // Declare the language as Rust. A name server gives clients in other languages the address of the load
+        // balancer, but the proxy needs the master itself.
         request.language = minimq_protocol::Language::Rust;
         let answer = self.call_name_server(request).await?;
         match answer.code {

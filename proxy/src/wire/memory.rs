@@ -7,7 +7,8 @@ use minimq_common::internal::{ByteCount, Charge};
 
 use crate::wire::status::{Refusal, Result, code};
 
-/// The estimated memory of a connection with its client, and of a call in flight.
+/// The estimated memory of one connection, including the state kept for its client. `CALL_BYTES` is the same estimate
+/// for one open call.
 pub(crate) const CONNECTION_BYTES: usize = 64 << 10;
 pub(crate) const CALL_BYTES: usize = 8 << 10;
 /// A drop in load must be at least this large for free memory to be returned.
@@ -30,7 +31,7 @@ pub(crate) struct MemoryBudget {
     /// The topics and filters that sessions keep.
     pub(crate) subscriptions: ByteCount,
     /// The estimated memory of connections and calls. It counts towards the load that `release_when_idle` watches.
-    /// `limit` does not apply, because their number is limited instead.
+    /// `limit` does not apply, because the number of connections and calls is limited instead.
     pub(crate) overhead: ByteCount,
 }
 

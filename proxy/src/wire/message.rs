@@ -316,8 +316,8 @@ fn check_properties(user: &[Property], system: &SystemProperties) -> Result<()> 
     )
 }
 
-/// The type of a message. Only `TRANSACTION` is taken from the declared type. The others follow from the fields that
-/// are set.
+/// The type of a message. Only `TRANSACTION` is taken from the declared type. The other types follow from the fields
+/// that are set.
 fn validated_message_type(system: &SystemProperties) -> Result<i32> {
     require(
         matches!(

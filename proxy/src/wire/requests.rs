@@ -44,7 +44,7 @@ impl RequestReader {
         }
     }
 
-    /// Whether the first frame announces a message that is too large. Nothing is consumed.
+    /// Whether the first HTTP/2 data frame announces a message that is too large. Nothing is consumed.
     pub(crate) async fn announces_oversized(&mut self) -> Result<bool> {
         self.fill_buffer().await?;
         let prefix = self.buffered.first_chunk::<5>();

@@ -24,9 +24,9 @@ const SMALL_RESPONSE_BYTES: usize = 4 << 10;
 const PREFIX_LEN: usize = 5;
 
 pub(crate) enum Frames {
-    /// `None` once it is taken.
+    /// The only response of a unary call. `None` once it has been taken for sending.
     One(Option<Bytes>),
-    /// An error ends the response with that status of gRPC.
+    /// The responses of a streaming call. An error item ends the stream, and becomes the call's gRPC status.
     Stream(BoxStream<'static, tonic::Result<Bytes>>),
 }
 

@@ -119,8 +119,8 @@ impl Refusal {
                 _,
             ) => true,
             (_, Some(kind)) => kind == RefusalKind::StoreFailed,
-            // Brokers also use these codes for stored but unconfirmed messages. The exception is a refusal by access
-            // control: it has the code `SYSTEM_ERROR`, but nothing is stored.
+            // A broker may answer with these two codes after it has stored the messages but could not confirm them. The
+            // exception is a refusal by access control: it has the code `SYSTEM_ERROR`, but nothing is stored.
             (Some(response::SYSTEM_ERROR | response::SYSTEM_BUSY), None) => {
                 self.code != code::UNAUTHORIZED
             }
