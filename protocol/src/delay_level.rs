@@ -39,8 +39,8 @@ impl DelayLevels {
         i32::try_from(self.0.len()).unwrap_or(i32::MAX)
     }
 
-    /// The level that applies to a message whose property `DELAY` is `level`: capped at the highest level. `None` if
-    /// the message is not delayed.
+    /// The level that applies to a message whose property `DELAY` is `level`. A level above the highest counts as the
+    /// highest. `None` if the message is not delayed.
     #[must_use]
     pub fn effective(&self, level: i32) -> Option<i32> {
         (level > 0).then(|| level.min(self.max_level()))

@@ -137,9 +137,9 @@ impl ExtFields {
         }
     }
 
-    /// Called when the JSON parser meets an `extFields` member. Removes the fields read so far, so that the last member
-    /// wins if there are several. `present` is false if the member is null. The arena is kept, so existing spans stay
-    /// valid.
+    /// Called when the JSON parser meets an `extFields` member. Removes the fields read so far, so that the last
+    /// `extFields` wins if a header has several. `present` is false if the member is null. The arena is kept, so
+    /// existing spans stay valid.
     pub(crate) fn reset(&mut self, present: bool) {
         self.fields.clear();
         self.present = present;
@@ -211,7 +211,8 @@ impl ExtFields {
         self.get(key).is_some()
     }
 
-    /// All fields in the order of the frame, including repeated keys and empty values. Signatures need them.
+    /// All fields in the order of the frame, including repeated keys and empty values. A request's signature is
+    /// computed from this full list.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = (&str, &str)> + ExactSizeIterator {
         self.fields
             .iter()

@@ -1,5 +1,5 @@
 //! Scanning helpers for the JSON headers of frames. The `fast_` functions accept only the compact form that Java and
-//! this crate write; on `None` the caller falls back to the general parser.
+//! this crate write; if one returns `None`, the caller falls back to the general parser.
 
 use std::ops::Range;
 

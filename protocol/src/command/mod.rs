@@ -200,7 +200,7 @@ impl Command {
         self.remark.as_deref().unwrap_or_default()
     }
 
-    /// Reads the ext fields as a typed header. The text of the error is the remark for the answer.
+    /// Reads the ext fields as a typed header. If that fails, the error's text can serve as the answer's remark.
     #[doc(hidden)]
     pub fn header<'a, H: Header<'a>>(&'a self) -> Result<H, HeaderError> {
         H::decode(&self.ext)

@@ -24,7 +24,7 @@ use crate::header::{SendMessageRequest, parse_short_number};
 /// Bit mask of the fields `a` to `h`, which every send must have. Bit positions are indices into [`NAMES`].
 const REQUIRED_FIELDS_MASK: u32 = 0xFF << FIRST_LETTER_INDEX;
 
-/// The fields that a usual send may have, in the order in which they are signed.
+/// The fields that a usual send may have, sorted by name, which is the order in which a signature covers them.
 const NAMES: [&str; 17] = [
     ACCESS_KEY,
     SECURITY_TOKEN,
@@ -71,7 +71,7 @@ pub struct FieldTexts<'f>([Option<&'f str>; NAMES.len()]);
 /// The parsed fields. The ranges point into `arena`, a buffer that holds copies of the texts.
 #[derive(Debug, Default)]
 struct Fields {
-    /// Holds the numeric and boolean fields. Its string fields are empty.
+    /// The header with only its numbers and booleans set. `UsualSend::header` adds the strings from the ranges below.
     scalars: SendMessageRequest<'static>,
     arena: Arena,
     producer_group: Range<usize>,

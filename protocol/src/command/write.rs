@@ -141,8 +141,8 @@ fn put_int(out: &mut BytesMut, number: i32) {
     out.put_slice(itoa::Buffer::new().format(number).as_bytes());
 }
 
-/// Writes `extFields`. To save writes, a value's closing quote is written together with what follows. For example, two
-/// fields are made of these pieces:
+/// Writes the JSON member `extFields`. To save writes, a value's closing quote is written together with what follows.
+/// For example, two fields are made of these pieces:
 ///
 /// 1. `,"extFields":{"` (`opening`), `a":"` and the first value.
 /// 2. `","b":"` (`JSON_SEPARATOR` and the name) and the second value.

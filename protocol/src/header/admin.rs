@@ -108,11 +108,12 @@ header! {
         jstack_enable: bool = b"jstackEnable" or false,
     }
 
-    /// Request `QUERY_CORRECTION_OFFSET` (308).
+    /// Request `QUERY_CORRECTION_OFFSET` (308): asks for the lowest consumer offset in each queue, among the topic's
+    /// groups.
     pub struct QueryCorrectionOffsetRequest<'a> {
         /// Groups to leave out, joined by `,`.
         filter_groups: Option<&'a str> = b"filterGroups",
-        /// Group to compare with.
+        /// In a queue where this group's offset is below that lowest offset, the answer has `i64::MAX` instead.
         compare_group: &'a str = b"compareGroup",
         topic: &'a str = b"topic",
     }

@@ -49,7 +49,7 @@ pub const TRANSACTION_COMMIT: i32 = 8;
 /// `commitOrRollback`: discard the message.
 pub const TRANSACTION_ROLLBACK: i32 = 12;
 
-/// A header field that mini-MQ adds to an ordered consumer's request to lock queues. It asks to also take over the
-/// locks of clients that have left the group. A broker that supports the field echoes it in its answer.
+/// A header field that mini-MQ adds to an ordered consumer's request to lock queues. With it, the consumer also takes
+/// over the locks of clients that have left the group. A broker that supports the field echoes it in its answer.
 #[doc(hidden)]
 pub const FROM_FORMER_MEMBERS: &str = "fromFormerMembers";

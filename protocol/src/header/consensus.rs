@@ -1,5 +1,6 @@
 //! Headers for automatic failover, in which the name servers form a Raft group and elect the master of each broker set.
-//! Codes 1005 (`GetMetaDataResponseHeader`) and 1011 are from RocketMQ 5.x; only mini-MQ has the others.
+//! Codes 1005 and 1011 are from RocketMQ 5.x, which calls such a name server a *controller*. Only mini-MQ has the other
+//! codes.
 
 use std::borrow::Cow;
 

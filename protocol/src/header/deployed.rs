@@ -30,8 +30,8 @@ header! {
         attachment: Option<&'a str> = b"attachment",
     }
 
-    /// Request `JUDGE_MESSAGES` (31012): evaluates a filter on the records in the body. The answer is `QUERY_NOT_FOUND`
-    /// if the attachment is not loaded.
+    /// Request `JUDGE_MESSAGES` (31012): asks a filter server to run an attachment's filter on the records in the body.
+    /// The answer is `QUERY_NOT_FOUND` if the server has not loaded that attachment.
     pub struct JudgeMessagesRequest {
         /// The attachment's id.
         id: i64 = b"id",

@@ -59,7 +59,8 @@ macro_rules! header_impl {
 ///
 /// - `@decode` builds the struct, and returns errors with `?`. It collects all raw values before it parses them, so
 ///   only the last value of a repeated field must be valid.
-/// - `@absent` handles a missing field: it uses the `or` value, or else leaves the decision to the field's type.
+/// - `@absent` handles a missing field: it uses the `or` value, if there is one. Otherwise an `Option` becomes `None`,
+///   and any other type is an error.
 /// - `@write` writes all fields to the sink.
 macro_rules! header_fields {
     (@decode $ext:ident, $name:ident, $($field:ident: $type:ty = $key:literal $(or $default:expr)?,)*) => {{

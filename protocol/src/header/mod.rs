@@ -220,8 +220,8 @@ pub fn is_true(text: &[u8]) -> bool {
 }
 
 /// Boolean fields that must be spelled correctly, because they choose what an admin request changes: a misspelt `true`
-/// would otherwise count as false, and the request would still report success. Other fields are parsed as leniently as
-/// in RocketMQ, because clients depend on that.
+/// would otherwise count as false, and the request would still report success. In all other boolean fields an unknown
+/// text counts as false, as in RocketMQ, because clients depend on that.
 const STRICT_BOOLEANS: &[&str] = &[
     "admin",
     "cleanOffset",

@@ -3,9 +3,9 @@
 
 use super::header;
 
-/// An ext field that negotiates incremental registrations (103). The broker sets it in a request. A name server repeats
-/// it in the answer if it supports them: it then treats a registration with a single topic as an update of just that
-/// topic. Other name servers would take that topic for the broker's complete list.
+/// An ext field that negotiates incremental registrations (103). The broker sets it in a request, and a name server
+/// that supports them repeats it in the answer. Such a name server treats a registration with a single topic as an
+/// update of just that topic. Other name servers would take that topic for the broker's complete list.
 pub const TAKES_PARTS: &str = "takesParts";
 
 /// An ext field of mini-MQ in the registration (103) of an elected master: the epoch of its election. A name server

@@ -45,7 +45,7 @@ header! {
     /// Request `QUERY_MESSAGE` (12).
     pub struct QueryMessageRequest<'a> {
         topic: &'a str = b"topic",
-        /// A key of the message, or its unique id.
+        /// A key of the message, or its unique key.
         key: &'a str = b"key",
         /// The maximum number of messages to return.
         max_num: i32 = b"maxNum",
@@ -53,7 +53,7 @@ header! {
         begin_timestamp: i64 = b"beginTimestamp",
         /// The latest store time, ms.
         end_timestamp: i64 = b"endTimestamp",
-        /// Whether `key` is a message's unique id. Then the broker's own limit replaces `max_num`.
+        /// Whether `key` is a message's unique key. Then the broker's own limit replaces `max_num`.
         unique_key_query: Option<bool> = b"_UNIQUE_KEY_QUERY",
     }
 
@@ -97,7 +97,8 @@ header! {
         queue_id: i32 = b"queueId",
         /// Store time, ms.
         timestamp: i64 = b"timestamp",
-        /// `LOWER` or `UPPER` (5.x). Without it, the nearest message is found.
+        /// `LOWER` finds the first message at or after that time, and `UPPER` the last at or before it (5.x). Without
+        /// this field, the nearest message is found.
         boundary_type: Option<&'a str> = b"boundaryType",
         bname: Option<&'a str> = b"bname",
     }

@@ -9,9 +9,8 @@ pub const RETRY_AFTER_MS: &str = "retryAfterMs";
 pub const FOR_ACCOUNT: &str = "forAccount";
 
 /// A frame flag that keeps pipelined sends in order. If a quota refuses one send, the later sends already in flight
-/// could be stored before its retry. So after a refusal, the broker also refuses the later sends that have this flag
-/// and the same connection, producer group and queue. That ends when a send has [`FLAG_RESUMES`]. RocketMQ ignores both
-/// flags.
+/// could be stored before its retry. So the broker also refuses later sends with this flag from the same connection and
+/// producer group to the same queue, until a send has [`FLAG_RESUMES`]. RocketMQ ignores both flags.
 pub const FLAG_FOLLOWS: i32 = 1 << 8;
 /// A frame flag on the first retry after a quota refusal: the producer has received all refusals, and resends from its
 /// oldest refused message.

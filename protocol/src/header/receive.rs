@@ -4,7 +4,8 @@ use std::fmt;
 
 use super::header;
 
-/// The result code of `POP_MESSAGE` if a limit is reached. For other requests, 209 has another meaning.
+/// The result code of `POP_MESSAGE` if the broker has too many waiting requests or pending messages. For other
+/// requests, 209 has another meaning.
 pub const POLLING_FULL: i32 = 209;
 /// The result code of `POP_MESSAGE` if no message arrived in time.
 pub const POLLING_TIMEOUT: i32 = 210;
@@ -88,9 +89,9 @@ header! {
         invisible_time: i64 = b"invisibleTime",
         /// If true, this delivery does not count towards the message's retry limit.
         suspend: bool = b"suspend" or false,
-        /// mini-MQ only: how to treat a failed message. `reject` makes it a dead letter. `retry` does so only if this
-        /// was its last attempt. With `retry`, a negative `invisible_time` selects the backoff of the group's retry
-        /// policy.
+        /// mini-MQ only: how to treat a failed message. `reject` makes it a dead letter. `retry` delivers it again, or
+        /// makes it a dead letter if this was its last attempt. With `retry`, a negative `invisible_time` selects the
+        /// backoff of the group's retry policy.
         outcome: Option<&'a str> = b"outcome",
         /// mini-MQ only: overrides the group's `retryMaxTimes`.
         max_reconsume_times: Option<i32> = b"maxReconsumeTimes",

@@ -8,8 +8,9 @@ use crate::Command;
 
 /// The ext field with the SDK client's `ip:port`. Its presence marks a request as proxied.
 pub const SDK_PEER: &str = "sdkPeer";
-/// A heartbeat with this ext field registers no client, but waits for a loss of permissions. The broker holds the
-/// request for the given number of ms, and refuses it as soon as a permission that the heartbeat needs is revoked.
+/// A proxy sends a heartbeat with this ext field to learn when a client loses a permission. Such a heartbeat registers
+/// no client. The broker holds it for the given number of ms, and refuses it as soon as a permission that it needs is
+/// revoked.
 pub const WATCH_RIGHTS: &str = "watchRightsMillis";
 /// A heartbeat or a receive with this ext field creates no group, and is refused with `SUBSCRIPTION_GROUP_NOT_EXIST` if
 /// its group is missing.
@@ -48,7 +49,7 @@ header! {
         peer: &'a str = b"sdkPeer",
         /// The client's account.
         access_key: Option<&'a str> = b"sdkAccessKey",
-        /// The value of `x-mq-date-time`, which is all that an SDK signs.
+        /// The value of the gRPC header `x-mq-date-time`. An SDK signs only this value, not the request.
         date: Option<&'a str> = b"sdkDate",
         /// HMAC-SHA1 of that value, in hex.
         signature: Option<&'a str> = b"sdkSignature",

@@ -6,9 +6,9 @@ use crate::ext_fields::ExtFields;
 use crate::properties::{self, PropertiesBuf};
 
 header! {
-    /// Requests `SEND_MESSAGE` (10) and `SEND_REPLY_MESSAGE` (324) use these field names. Requests `SEND_MESSAGE_V2`
-    /// (310), `SEND_BATCH_MESSAGE` (320) and `SEND_REPLY_MESSAGE_V2` (325) use names of one letter:
-    /// [`SendMessageRequestV2`], [`SendMessageRequest::decode_for`].
+    /// The header of a send. `SEND_MESSAGE` (10) and `SEND_REPLY_MESSAGE` (324) use the field names below.
+    /// `SEND_MESSAGE_V2` (310), `SEND_BATCH_MESSAGE` (320) and `SEND_REPLY_MESSAGE_V2` (325) use one-letter names
+    /// ([`SendMessageRequestV2`]). [`SendMessageRequest::decode_for`] reads either form.
     pub struct SendMessageRequest<'a> {
         producer_group: &'a str = b"producerGroup",
         topic: &'a str = b"topic",
@@ -36,8 +36,8 @@ header! {
         bname: Option<&'a str> = b"bname",
     }
 
-    /// Describes the stored message. Sent with `SUCCESS`, `FLUSH_DISK_TIMEOUT`, `SLAVE_NOT_AVAILABLE` and
-    /// `FLUSH_SLAVE_TIMEOUT`. Refusals have [`SendMessageRefusal`].
+    /// The answer to a send whose message was stored. Sent with `SUCCESS`, `FLUSH_DISK_TIMEOUT`, `SLAVE_NOT_AVAILABLE`
+    /// and `FLUSH_SLAVE_TIMEOUT`. Refusals have [`SendMessageRefusal`].
     pub struct SendMessageResponse<'a> {
         /// The offset id. For a batch, the ids are joined by `,`.
         msg_id: &'a str = b"msgId",
@@ -107,7 +107,7 @@ header! {
         trace_on: Option<bool> = b"TRACE_ON",
     }
 
-    /// Request `CONSUMER_SEND_MSG_BACK` (36).
+    /// Request `CONSUMER_SEND_MSG_BACK` (36): a consumer returns a failed message for a retry.
     pub struct ConsumerSendMsgBackRequest<'a> {
         /// Commit-log offset of the message.
         offset: i64 = b"offset",
@@ -115,9 +115,9 @@ header! {
         /// Negative: move the message to the dead-letter topic. 0: choose the delay by the number of deliveries.
         /// Otherwise: this delay level.
         delay_level: i32 = b"delayLevel",
-        /// Id of the first copy of the message.
+        /// The id of the original message, before any retry.
         origin_msg_id: Option<&'a str> = b"originMsgId",
-        /// Topic it was sent to.
+        /// The topic to which the original was sent.
         origin_topic: Option<&'a str> = b"originTopic",
         /// RocketMQ's client setting `unitMode`.
         unit_mode: bool = b"unitMode" or false,

@@ -113,8 +113,8 @@ impl<'a> Header<'a> for SendAnswer<'a> {
 }
 
 /// Chooses the broker set to which a message with this deduplication id is always sent, so that a repeat reaches the
-/// broker that has the first copy. With rendezvous hashing, adding or removing a broker moves only its own share of the
-/// ids.
+/// broker that has the first copy. The choice uses rendezvous hashing, so adding or removing a set moves only that
+/// set's share of the ids.
 pub fn home_set<'n>(id: &str, broker_names: impl IntoIterator<Item = &'n str>) -> Option<&'n str> {
     let hash = |text: &str| u64::from(java_string_hash(text).cast_unsigned());
     let id_bits = hash(id) << 32;

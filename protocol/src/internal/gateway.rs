@@ -44,9 +44,9 @@ pub const OPEN_ACCESS_FIELD: &str = "admitsAnybody";
 /// The configuration key for the address that a broker set advertises, and the registration field that carries it.
 pub const ACCESS_ADDRESS: &str = "remotingAccessAddr";
 
-/// Checks that `set` advertises an address of its own, and returns an error message if not. Classic clients may reach
-/// the cluster through the gateways of the set `other`. They get no route for a topic with queues at `set`, unless
-/// `set` has its own address. If `other` advertises no address, it has no such clients, and there is no conflict.
+/// Checks that `set` advertises an address of its own, and returns an error message if not. The reason: classic clients
+/// that connect through the gateways of the set `other` get no route for a topic with queues at `set`, unless `set` has
+/// its own address. If `other` advertises no address, it has no such clients, and there is no conflict.
 pub fn address_conflict(
     set: &str,
     address: Option<&str>,

@@ -1,5 +1,5 @@
-//! The JSON request and answer of LOCATE_MESSAGES, with which a tool finds the messages that have a key at one broker,
-//! and learns what each consumer group has done with them.
+//! The JSON request and answer of LOCATE_MESSAGES, with which a tool searches one broker for the messages with a given
+//! key, and learns what each consumer group has done with them.
 //!
 //! When a group fails to consume a message, the broker stores a *copy* of that *original* message, as a retry or a dead
 //! letter.
@@ -137,7 +137,8 @@ body! {
         group: String = "group";
         /// Identifies the original message: the result of `original_message_key`.
         original: String = "original";
-        /// The state of the original message, provided that this retry or dead letter is its newest copy.
+        /// The state of the original message in `group`. It is valid only if this retry or dead letter is the message's
+        /// newest copy.
         state: Consumption = "state";
         /// When the copy was stored.
         stored_ms: i64 = "storedMillis";

@@ -22,10 +22,11 @@ body! {
     pub struct SyncTimes: Standard {
         median_us: i64 = "medianMicros";
         min_us: i64 = "minMicros";
-        /// Like `wait_us`, but counting only slowness that recurs and has not ended, µs.
+        /// Like `wait_us` below, but without isolated stalls, µs. It falls as soon as the disk recovers.
         recurring_wait_us: i64 = "recurringWaitMicros";
-        /// The duration of the fsync that is running at a random moment (0 if none is), on average, µs. A long fsync
-        /// thus counts for more than a short one, as it holds up more sends. Earlier releases send `None`.
+        /// How long fsyncs hold up sends, µs: the average, over all moments, of the duration of the fsync running at
+        /// that moment (0 if none is). A long fsync thus counts for more than a short one, as it holds up more sends.
+        /// Earlier releases send `None`.
         wait_us: Option<i64> = "waitMicros";
     }
 }
@@ -48,7 +49,8 @@ impl SyncTimes {
         }
     }
 
-    /// Sets the two signs of a slow disk, `min_us` and `recurring_wait_us`, to 0 if they are within `limit_us`.
+    /// Sets `min_us` and `recurring_wait_us` to 0 if they are within `limit_us`. The name servers judge by these two
+    /// whether a disk is slow.
     #[must_use]
     pub fn tolerating(self, limit_us: i64) -> Self {
         let if_beyond = |us| if us > limit_us { us } else { 0 };

@@ -73,7 +73,7 @@ pub const SEEK_FIELD: &str = "seek";
 pub const BY_CONSUMER_FIELD: &str = "byConsumer";
 
 /// In `QUERY_CONSUMER_OFFSET` from another broker set: a new group has started at that set, and consumes the messages
-/// of the last so many milliseconds. If the group is new at the receiving set too, it starts at the same point in time
+/// stored since this many ms ago. If the group is new at the receiving set too, it starts at the same point in time
 /// there. The value is an age, not a time, so that the two clocks need not agree.
 pub const STARTED_MS_AGO_FIELD: &str = "startedMillisAgo";
 

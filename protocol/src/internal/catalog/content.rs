@@ -1,4 +1,5 @@
-//! A client's in-memory copy of the catalog, and the edits that it turns into compare-and-set proposals.
+//! A client's in-memory copy of the catalog (`Content`), and the conversion of edits to that copy into compare-and-set
+//! proposals.
 
 use std::collections::BTreeMap;
 
@@ -8,8 +9,8 @@ use super::map::{
 };
 use super::setting::{Kind, Setting};
 
-/// If a change is split into several proposals, its preconditions are repeated in each, provided that they fit in this
-/// many bytes.
+/// A *precondition* requires that an entry, which a change leaves as it is, still has the known revision. If the change
+/// is split into several proposals, each repeats all preconditions, provided that they fit in this many bytes.
 const MAX_REPEATED_CONDITION_BYTES: usize = MAX_COMMAND_BYTES / 4;
 
 /// All entries of one version of a catalog.

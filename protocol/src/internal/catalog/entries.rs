@@ -163,7 +163,7 @@ wire_enum! {
         Switched = "switched",
         /// Sends are paused, and the topic gets its old placements back.
         Aborting = "aborting",
-        /// Sends go on. The read counts are lowered once the removed queues have been consumed.
+        /// Sends are accepted again. The read counts are lowered once the removed queues have been consumed.
         Shrinking = "shrinking",
     }
 }
@@ -190,8 +190,8 @@ setting! {
         /// The sets that have deleted only their own copy of the topic since this entry was last changed. Unlike a
         /// cluster-wide deletion, such a deletion leaves no tombstone.
         deleted_at: BTreeSet<String> = "deletedAt";
-        /// The sets that were removed from the topic; they keep their messages. Normally a set that has the topic
-        /// locally adds itself to `sets`, but a set listed here does not.
+        /// The sets that were removed from the topic; they keep their messages. Normally a set that finds the topic in
+        /// its own tables adds itself to `sets`. This list keeps a removed set from doing so.
         left: BTreeSet<String> = "left";
         /// Whether `topicFilterType` is `MULTI_TAG`.
         multi_tag: bool = "multiTag";

@@ -7,7 +7,7 @@
 //!   several steps, and then published.
 //! - `Proposal` → `Version` changes entries, provided that nobody has changed them since the sender read them.
 //! - `Read` → `Update` fetches the catalog or its latest changes. Each master repeats it as a long poll, and reports in
-//!   it how far its set has applied the catalog (`Progress`).
+//!   each poll how far its set has applied the catalog (`Progress`).
 //! - `StatusQuery` → `Status` returns those reports, and can wait until given sets have caught up.
 //!
 //! Every request has a [`CatalogHeader`]. It is answered with a body, or with a [`Refusal`].
@@ -222,7 +222,8 @@ body! {
         /// The revisions that these keys must still have, or [`ABSENT`]. Every key in `remove` and `set` needs one.
         expect: BTreeMap<String, i64> = "expect";
         id: String = "id";
-        /// The revision that the whole catalog must still have, for a change that depends on the absence of entries.
+        /// The revision that the whole catalog must still have, for a change that would be wrong if someone had added
+        /// an entry meanwhile.
         if_revision: Option<i64> = "ifRevision";
         /// Whether the change may use [`RESERVED_BYTES`] although it removes no entry, for instance to revoke a right.
         is_urgent: bool = "isUrgent";

@@ -159,7 +159,7 @@ pub(super) fn read_document<'b>(
     let mut fields = Vec::with_capacity(spans.len());
     for (id, node) in paths.nodes.iter().enumerate() {
         // Discard a value that lies outside its parent's value. This happens if an object has the same member name
-        // twice. The last member wins, but this value was found inside an earlier one.
+        // twice. Only the last member of that name counts, and this value was found inside an earlier one.
         if !spans[node.parent].contains(&spans[id].start) {
             spans[id] = 0..0;
         }

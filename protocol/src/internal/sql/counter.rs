@@ -21,8 +21,8 @@ enum Presence {
     Found,
 }
 
-/// The mismatches of one expression so far. They refer to paths and properties by index, so a report needs the same
-/// expression.
+/// The mismatches of one expression so far. They refer to paths and properties by index, so `report` must be given the
+/// expression that was evaluated.
 #[derive(Debug, Default)]
 pub struct MismatchCounter {
     /// The number of messages evaluated.
@@ -121,7 +121,7 @@ impl MismatchCounter {
         report
     }
 
-    /// Describes each optional property and body field that was never found.
+    /// Describes the body fields and the optional properties that were never found.
     pub(super) fn never_found(&self, tree: &Tree, names: &PropertyNames) -> Vec<String> {
         // Leave out a path if one of its ancestors has the wrong type, such as an array in place of an object. `report`
         // already lists that as a mismatch.

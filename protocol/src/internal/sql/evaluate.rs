@@ -104,8 +104,9 @@ fn operand_value<'v, 'p: 'v>(
     })
 }
 
-/// Evaluates `=` as RocketMQ does. Unlike in standard SQL, two NULLs are equal, and the order of the operands matters
-/// for NULL and for booleans.
+/// Evaluates `=` as RocketMQ does. Unlike in standard SQL, two NULLs are equal, and the order of the operands can
+/// matter: `NULL = x` is unknown, but `x = NULL` is false. `text = boolean` is allowed, but `boolean = text` is an
+/// error.
 fn equal<'p>(
     left: &Expression,
     right: &Expression,

@@ -1,7 +1,8 @@
 //! Evaluates a where expression against one message. Also records mismatches, so that tools can point out mistakes in
 //! the expression.
 //!
-//! A *route* lists the nodes of a path from its first `[*]` to its end.
+//! A path is stored as a chain of nodes, one for each member name, index or `[*]`. Its *route* lists the nodes from its
+//! first `[*]` to its end.
 
 use std::cell::{Cell, OnceCell, RefCell};
 
@@ -15,8 +16,7 @@ use super::parser::{CompareOp, Constant, Expression, Function};
 use super::paths::{PathId, Paths, ROOT, Step};
 use super::value::Value;
 
-/// The work charged for comparing one array element. An evaluation may do at most [`MAX_STEPS`] units of work; these
-/// "steps" are unrelated to the `Step`s of a path.
+/// The work charged for comparing one array element. An evaluation may do at most [`MAX_STEPS`] units of work.
 const WORK_PER_COMPARISON: usize = 10;
 
 type Truth = Option<bool>;
@@ -174,8 +174,8 @@ impl Evaluation<'_, '_> {
         let mut has_comparable = false;
         let mut incomparable = None;
         let comparisons = values.into_iter().map(|right| {
-            // `equals` returns `None` for NULL and for incomparable types. `equals_across_types` then decides, mostly
-            // false or unknown.
+            // `equals` returns `None` for NULL and for incomparable types. `equals_across_types` then gives the result,
+            // which is usually false or unknown.
             let is_equal = left.value.equals(right.value);
             has_comparable |= is_equal.is_some();
             is_equal.or_else(|| {
