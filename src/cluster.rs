@@ -41,7 +41,7 @@ pub struct ClusterBuilder {
     catalog: CatalogMode,
     /// Where the user's broker keys come from: a file, the environment, and calls of `set`.
     config_sources: Sources,
-    /// The broker keys that apply to every role. Filled in by `start`.
+    /// The TLS and metrics keys, which `start` copies from the brokers' configuration for every role.
     shared_settings: Settings,
     /// Derived by `start` from the brokers' keys and the data folder.
     name_server_setup: name_servers::Setup,

@@ -381,8 +381,8 @@ fn start(options: &Options) -> Result<(), String> {
     })
 }
 
-/// Prints which addresses clients get in their routes. The user must check them, because a cluster behind a port
-/// mapping cannot.
+/// Prints which addresses clients get in their routes. The user must check them, because the cluster cannot see a port
+/// mapping in front of it.
 fn explain_addresses(cluster: &Cluster, advertised: Option<String>) {
     if let Some((_, port)) = cluster.proxy().and_then(|proxy| proxy.rsplit_once(':')) {
         match advertised {

@@ -9,7 +9,7 @@ use minimq_common::temporary::TemporaryFolder;
 /// A cluster does not start with less free space than this.
 const MIN_FREE_BYTES: u64 = 512 * 1024 * 1024;
 const MARKER_FILE: &str = "minimq-data";
-/// A new file system has this folder, so it is tolerated.
+/// A new file system already has this folder, so it does not count as an unrelated file.
 const LOST_AND_FOUND: &str = "lost+found";
 pub(crate) const ARCHIVE_FOLDER: &str = "archive";
 /// The brokers' `mappedFileSizeCommitLog`. A master and its slaves need the same value. A `minimq` folder can become a

@@ -24,7 +24,7 @@ const RAFT_FOLDER: &str = "controller";
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Setup {
     pub(crate) settings: Settings,
-    /// To store a catalog, even a single name server needs a Raft log.
+    /// Whether the name servers store a catalog. If so, even a single name server needs a Raft log.
     pub(crate) keeps_catalog: bool,
     pub(crate) users: Option<UserSettings>,
     pub(crate) node: Option<InNode>,

@@ -58,8 +58,8 @@ mod role {
         let mut file_values = JsonFile::read(json_file)?.values;
         let broker_config = broker.to_arc();
         // The proxy's file may repeat broker settings, such as `authenticationEnabled`. The proxy does not apply them,
-        // because it is the broker that authenticates the proxy's clients. Drop each such setting if the broker has the
-        // same value.
+        // because the broker authenticates the proxy's clients. Drop each such setting if the broker has the same
+        // value.
         broker_config.show(&mut |key, broker_value| {
             if key.name == "aclEnable" || find_key::<ProxyConfig>(key.name).is_none() {
                 file_values.retain(|(name, value, _)| {
@@ -72,7 +72,8 @@ mod role {
             .any(|(name, ..)| name == "tls.server.certPath");
         let (overriding, inherited) = shared_keys(&broker_config)
             .into_iter()
-            // Drop the broker's TLS test mode if it would override the file's certificate.
+            // If the JSON file names a certificate, the proxy does not inherit the broker's TLS test mode, which would
+            // ignore that certificate.
             .filter(|(name, _)| !(has_certificate && *name == "tls.test.mode.enable"))
             .map(|(name, value)| (name.to_owned(), value, broker.origin(name)))
             .partition(|(_, _, origin)| {

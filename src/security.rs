@@ -10,7 +10,7 @@
 //! 1. `Security::of` enables it if the brokers sign as an admin account of the ACL file. Otherwise the name servers
 //!    stay open, which `warning` reports.
 //! 2. If the name servers are to store passwords, they must not stay open. `protect_name_servers` is then called too.
-//!    It also accepts brokers that sign as a user, and turns a remaining warning into an error.
+//!    It also accepts brokers that sign as a user, and fails if the name servers would still stay open.
 
 use minimq_broker::BrokerConfig;
 use minimq_broker::internal::{own_account, users_folder};

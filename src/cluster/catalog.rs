@@ -17,8 +17,8 @@ use crate::security::Security;
 
 /// Marks a data folder that has a catalog. Every later start then enables catalog storage in the name servers.
 const MARKER_FILE: &str = "has-catalog";
-/// How long the start waits for brokers to apply the catalog. It exceeds the default of the brokers' own limit,
-/// `catalogWaitMillis`. The start needs a limit too, because that key can be set to wait forever.
+/// How long the cluster's start waits for brokers to apply the catalog. It exceeds the default of the brokers' own
+/// limit, `catalogWaitMillis`. That limit alone is not enough, because the user can make it infinite.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Whether a start gives the cluster a catalog. A data folder that has one always keeps it.

@@ -17,8 +17,8 @@ use crate::defaults::DRAIN_TIMEOUT;
 use crate::error::ClusterError;
 use crate::name_servers;
 
-/// How long the start of a role waits for registrations. The wait is limited, because the other roles may be stopped,
-/// or be electing a master.
+/// How long a starting name server waits for the brokers to register, and a starting filter server waits to register
+/// with its broker. The wait is limited, because the other roles may be stopped, or be electing a master.
 const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a name server may take to release its files after its stop.
 const LOCK_RELEASE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -30,8 +30,8 @@ pub(super) struct Roles {
     /// The address by which the roles reach each other.
     internal_ip: IpAddr,
     pub(super) name_servers: Vec<Slot<minimq_namesrv::Running>>,
-    /// These guards let clients in this process, such as the web console, reach the name servers even if the advertised
-    /// addresses are unreachable from here.
+    /// While these guards live, clients in this process, such as the web console, reach the name servers even if the
+    /// advertised addresses are unreachable from here.
     name_server_ports: Vec<Arc<LocalServer>>,
     uses_elections: bool,
     pub(super) brokers: Vec<Slot<Running>>,

@@ -1,5 +1,5 @@
-//! Holds one role. While the role is stopped, the slot keeps its ports bound, so that the role can restart at the same
-//! addresses.
+//! A `Slot` holds one role of a cluster. While the role is stopped, the slot keeps its ports bound, so that the role
+//! can restart at the same addresses.
 
 use std::net::SocketAddr;
 use std::time::Duration;

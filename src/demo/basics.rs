@@ -146,8 +146,8 @@ impl Tour {
         let filter_stats = self.filter_stats(FILTERED_GROUP).await?;
         let sum = |field: fn(&FilterStats) -> i64| filter_stats.iter().map(field).sum::<i64>();
         let (received, matched) = (sum(|stats| stats.received), sum(|stats| stats.matched));
-        // 36 ids match: 12, 15, … 117. The servers may count more, because long polls that were still open when the
-        // group left have filtered messages too.
+        // The filter keeps the multiples of 3 from 12 to 117, which are 36 ids. The servers may count more, because
+        // long polls that were still open when the group left have filtered messages too.
         check(
             received >= i64::from(MESSAGES + EXTRA_MESSAGES)
                 && matched >= 36

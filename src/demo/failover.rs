@@ -40,7 +40,7 @@ impl Broker {
             "brokerName=broker-a".to_owned(),
             "brokerRole=SYNC_MASTER".to_owned(),
             "enableControllerMode=true".to_owned(),
-            // Nodes have this setting too. A failover is quick only with it.
+            // `minimq node` sets this too. Without it, a failover is slower.
             "minInSyncReplicas=2".to_owned(),
             "listenPort=0".to_owned(),
             "bindAddress=127.0.0.1".to_owned(),

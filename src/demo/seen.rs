@@ -6,7 +6,7 @@ use minimq_client::{Client, Delivery, Filter, PushConsumer, PushConsumerBuilder,
 
 use super::{error_text, poll_until};
 
-/// Clones share the list.
+/// The values that a consumer has received. Clones share the list.
 #[derive(Debug)]
 pub(super) struct Seen<T>(Arc<Mutex<Vec<T>>>);
 

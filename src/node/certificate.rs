@@ -21,7 +21,7 @@ const MARGIN: Duration = DAY;
 const LIFETIME: Duration = DAY.saturating_mul(90);
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Does nothing without a cluster key.
+/// Issues and renews this node's certificate. Does nothing without a cluster key.
 pub(super) struct Certificate<'s> {
     settings: &'s Settings<'s>,
     issued_at: SystemTime,

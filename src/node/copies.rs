@@ -15,7 +15,7 @@ use minimq_protocol::internal::health::{Impact, Problem, ProblemKind};
 use super::roles::Roles;
 use super::settings::Settings;
 
-/// Kept short, because the node's readiness is not updated during the query.
+/// Limits the query to the name servers. It is short, because the node's readiness is not updated meanwhile.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct CopiesAdjuster<'s> {

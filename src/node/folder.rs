@@ -174,9 +174,9 @@ impl NodeFolder {
             record.write(&folder.path)?;
         }
         // With `--key`, access control is on, but the first user is added only after the broker has started. A
-        // returning broker that finds no users file concludes that its users are lost. So create an empty file. But do
-        // not create it if a revision file shows that users were replicated here before, because then they really are
-        // lost.
+        // restarting broker concludes that its users are lost if it finds the revision file of replicated users, but no
+        // users file. So create an empty users file. Do not create it if the revision file exists already, because then
+        // the users really are lost.
         let users = folder.users_folder().join(USERS_FILE);
         if options.key.is_some()
             && !users.exists()

@@ -2,7 +2,7 @@
 //! sign requests, and the first administrator's password.
 //!
 //! The file is in Java's properties format. A CA and a secret form a *generation*. During a rotation the file has two
-//! generations. Servers accept both, but use only one.
+//! generations. Servers accept both, but sign only with the *active* one.
 
 use std::io::{self, ErrorKind, Read};
 use std::os::unix::fs::PermissionsExt;

@@ -7,7 +7,7 @@
 //! - The *cluster key* is the shared file of `--key`, from which certificates and credentials are derived. Elsewhere,
 //!   "key" means a configuration setting.
 //! - The number of *copies* is `minInSyncReplicas`: on how many disks a message must be before it is acknowledged.
-//! - The *setup* creates the catalog and the first user, and runs `--apply`.
+//! - The *setup* creates the catalog and the first user, and applies the file of `--apply`.
 
 mod certificate;
 mod copies;

@@ -193,7 +193,7 @@ impl<'s> PeerChecker<'s> {
                 "the clock of {name} is more than a day apart from this one, so its certificate is refused: {CLOCKS}"
             ),
             PeerProblem::DifferentPeerList(theirs) => {
-                // The nodes that run the name servers get the list with `--peers`; nodes added later get it with
+                // The first set's nodes get the list of name servers from `--peers`; nodes of further sets get it from
                 // `--join`.
                 let option = if self.settings.topology.is_in_first_set() {
                     "all nodes the same --peers"

@@ -191,8 +191,8 @@ impl NodeTopology {
         // Choose the listen address. If the whole cluster is on loopback, listen only there. Otherwise listen on all
         // IPv4 or all IPv6 addresses, depending on which version reaches the peers.
         //
-        // A host name that resolves to loopback proves nothing, because Debian maps a machine's own name there. So
-        // loopback counts only if this node is listed as a literal address or as `localhost`.
+        // Debian maps a machine's own name to loopback, although other machines can reach it by that name. So loopback
+        // counts only if this node is listed as a literal address or as `localhost`.
         let are_all_on_loopback = addresses
             .iter()
             .all(|found| found.iter().any(IpAddr::is_loopback));

@@ -107,8 +107,8 @@ impl<'s> ReadinessMonitor<'s> {
         }
         roles.problems.send_replace(problems);
         if !self.has_been_ready {
-            // Report root causes first. The order is set membership, the broker's other problems (such as a full disk),
-            // and the setup.
+            // Report root causes first: problems of set membership, then the broker's other problems (such as a full
+            // disk), then those of the setup.
             let mut problems = member_problems
                 .problems
                 .into_iter()

@@ -99,9 +99,8 @@ impl Settings<'_> {
             setting("brokerName", &topology.set),
             setting("brokerIP1", &topology.local_peer().host),
             setting("grpcServerPort", ports.proxy()),
-            // Always start with a majority. From this value, the broker decides whether it uses quick failover, and it
-            // decides that only at startup. If new peers are still copying the log, the node lowers the value
-            // afterwards.
+            // Always start with a majority, because the broker reads this value at startup to decide, once, whether it
+            // uses quick failover. If new peers are still copying the log, the node lowers the value afterwards.
             setting(MIN_IN_SYNC, topology.majority()),
             setting("flushDiskType", "SYNC_FLUSH"),
             setting("cleanFileForciblyEnable", false),

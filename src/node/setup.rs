@@ -89,7 +89,8 @@ impl<'s> Setup<'s> {
                 .await
                 .map_err(|why| format!("the catalog cannot be created: {why}"))?;
             // If there is a cluster key, create the administrator with the password in it. Do so only if the catalog
-            // has never had a user, or a node that restarts with an empty disk could bring that initial password back.
+            // has never had a user. Otherwise a node that restarts with an empty disk could bring that initial password
+            // back.
             if let Some(key) = settings
                 .key
                 .as_ref()
@@ -156,7 +157,8 @@ impl<'s> Setup<'s> {
             )
             .await?
             {
-                // Info level suffices, because a node whose set has not joined the catalog reports that itself.
+                // `cluster init` warns of sets that have not joined the catalog. Info level suffices, because the nodes
+                // of such a set report that themselves.
                 tracing::info!("{warning}");
             }
             self.last_init = Some(Instant::now());

@@ -36,8 +36,8 @@ pub(crate) fn poll_read(
     if plaintext.remaining() < remaining_before {
         return Poll::Ready(Ok(()));
     }
-    // Nothing was decrypted: the buffer is small, no complete record has arrived, or the stream has ended. The ordinary
-    // read of tokio-rustls handles those cases.
+    // Nothing was decrypted: `plaintext` has too little room, no complete record has arrived, or the stream has ended.
+    // The ordinary read of tokio-rustls handles those cases.
     Pin::new(stream).poll_read(cx, plaintext)
 }
 
@@ -74,7 +74,7 @@ fn decrypt<Side>(
     session: &mut ConnectionCommon<Side>,
     plaintext: &mut ReadBuf<'_>,
 ) -> io::Result<()> {
-    // rustls accepts no more input after the peer's close_notify.
+    // After the peer's close_notify, rustls accepts no more input: `read_tls` returns 0, which ends the loop.
     while !encrypted.is_empty() && session.read_tls(&mut encrypted)? > 0 {
         session
             .process_new_packets()

@@ -57,7 +57,7 @@ impl Configs {
         } else {
             &self.standard
         };
-        // The ClientHello is gone from the socket, so feed it to rustls by hand.
+        // `read_record` has taken the ClientHello from the socket, so pass it to rustls here.
         let mut refusal = None;
         let accept = TlsAcceptor::from(config.clone()).accept_with(stream, |connection| {
             let mut rest = &record[..];
@@ -136,7 +136,7 @@ impl Acceptor {
         Ok(Stream::Plain(stream))
     }
 
-    /// Only this log explains the refusal: the client itself sees just a closed connection.
+    /// Logs why a client without TLS is refused. The client itself sees only a closed connection.
     fn log_plain_client(&self, stream: &TcpStream, first_byte: u8) -> io::Result<()> {
         let (peer, port) = (
             canonical_addr(stream.peer_addr()?),

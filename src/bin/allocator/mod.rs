@@ -17,7 +17,7 @@ pub(crate) fn release_free_memory_periodically() {
         let started = thread.spawn(|| {
             loop {
                 std::thread::sleep(PERIOD);
-                // The argument is `force`.
+                // `false`: do not force the collection.
                 mimalloc::collect(false);
             }
         });
