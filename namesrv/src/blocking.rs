@@ -5,7 +5,8 @@ use std::cell::Cell;
 use tokio::task::JoinError;
 
 thread_local! {
-    /// Set on the thread of a simulation, which is reproducible only if no other thread takes part.
+    /// Makes `in_thread` run its work on the calling thread. A simulation sets it, because it is reproducible only if
+    /// no other thread takes part.
     pub(crate) static RUNS_INLINE: Cell<bool> = const { Cell::new(false) };
 }
 

@@ -281,7 +281,7 @@ pub(crate) async fn counts_by_group(
             }
             // The group was deleted meanwhile.
             Err(Failure::Client(Error::GroupNotFound { .. })) => {}
-            // The name servers list the topics of all groups, also of those that the user may not see.
+            // The name servers list the topics of all groups, including groups that the user may not see. Skip those.
             Err(failure) if failure.is_denied() => {}
             Err(failure) => failures.push(failure.describe()),
         }

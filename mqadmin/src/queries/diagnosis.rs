@@ -321,7 +321,7 @@ fn failing_filters(server: &FilterServerState) -> impl Iterator<Item = Finding> 
 }
 
 /// Finds damaged commit log records, and groups whose members subscribe differently. Only mini-MQ's brokers report
-/// these.
+/// either problem.
 async fn check_records_and_subscriptions(
     cx: &Context,
     responding: &[&BrokerAddress],

@@ -33,8 +33,8 @@ pub(crate) async fn failure_outcome(
     let (id, record) = (message.id(), message.record());
     // Finds the copies in `topic` that are newer than the message, and returns the `storing_order` of the newest. A
     // copy's property `RETRY_TOPIC` holds its original topic, and `REAL_TOPIC` the topic that it goes to after a delay.
-    // All groups share the delay and timer topics. In those, `destination` selects the copies bound for this group's
-    // retry topic.
+    // All groups share the delay and timer topics. For these two, `destination` selects the copies bound for this
+    // group's retry topic.
     let newest_in = async |topic: &str, destination: Option<&str>| {
         // An error counts as no copies, since the topic may not exist: most groups have no dead-letter topic.
         let copies = cx

@@ -31,7 +31,7 @@ pub(crate) fn is_user_group(group: &str) -> bool {
 pub(crate) enum Scope<'s> {
     All,
     Group(&'s str),
-    /// The groups that read this topic, without their other topics.
+    /// The groups that read this topic, with their lag in this topic only.
     Topic(&'s str),
 }
 

@@ -78,7 +78,7 @@ impl KeySearch<'_> {
     }
 }
 
-/// The states of one message in its groups. Empty if its broker cannot tell.
+/// The state of one message in each group that reads its topic. Empty if its broker cannot tell.
 pub(crate) async fn group_states(cx: &Context, message: &Delivery) -> Vec<GroupState> {
     let mut query = LocateQuery::default();
     query.key = message.id().to_string();
@@ -165,8 +165,8 @@ impl KeyMatches {
     }
 }
 
-/// Corrects the states of messages that a group has failed to consume. The group's offset advances past those too, so
-/// only the newest retry or dead-letter copy shows the outcome.
+/// Corrects the states of messages that a group has failed to consume. The group's offset advances past a failed
+/// message as past a consumed one, so only the newest retry or dead-letter copy shows the outcome.
 fn apply_failures(messages: &mut [Located], mut failures: Vec<FailedDelivery>) {
     failures.sort_by_key(|failure| Reverse(failure.stored_ms));
     for Located {

@@ -87,7 +87,7 @@ pub(crate) struct GroupProgress {
     pub(crate) lag_messages: i64,
     pub(crate) queues: usize,
     pub(crate) topics: BTreeSet<String>,
-    /// The topics that the members name, whether or not they exist.
+    /// The topics that the members subscribe to, whether or not they exist.
     pub(crate) subscribed: BTreeSet<String>,
     pub(crate) is_paused: bool,
     /// The complete lag statistics. `tps`, `lag_messages` and `queues` are copied from here.

@@ -26,7 +26,7 @@ impl Quota {
             .is_some_and(|ago| ago < LIMITING_WINDOW_MS)
     }
 
-    /// What counts against the limit: a rate, or a topic's bytes in the log.
+    /// The current use of the quota: a rate, or a topic's bytes in the log.
     pub(crate) fn used(&self) -> f64 {
         self.usage
             .stored

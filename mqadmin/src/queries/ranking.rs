@@ -156,7 +156,7 @@ pub(crate) struct TopicSummary<'t> {
     pub(crate) topic: &'t str,
     /// `None` if a broker has not answered, or the user may not see the topic.
     pub(crate) total: Option<TopicTotal>,
-    /// The lag of the group that is furthest behind.
+    /// The largest lag of any group, in messages.
     pub(crate) lag: i64,
     /// The lag of the group whose oldest message has waited longest.
     pub(crate) slowest: Lag,
@@ -189,7 +189,7 @@ async fn lags(
 /// The totals by topic, and the errors of failed requests.
 type Totals = (BTreeMap<String, TopicTotal>, Vec<String>);
 
-/// Reads the totals with one request to each broker set. The result may have further topics, such as internal ones
+/// Reads the totals with one request to each broker set. The result may have more than `topics`, such as internal ones
 /// without a route.
 pub(crate) async fn totals(cx: &Context, topics: &[String]) -> Result<Totals, Failure> {
     let mut query = UsageQuery::default();

@@ -1,5 +1,5 @@
-//! Formats the counts of messages that are still left at a set. They block the removal of queues when a topic is shrunk
-//! or the set is retired.
+//! Formats the counts of messages that are still left at a set. Until these messages are gone, a topic that is being
+//! shrunk or a set that is being retired keeps its queues.
 
 use minimq_protocol::internal::remains::{RemainingMessages, RemainsKind};
 

@@ -77,7 +77,8 @@ pub(super) async fn elected_sets(
             .as_ref()
             .is_err_and(|error| error.code() == not_leader)
     });
-    // Only the leader answers. If the servers say "not the leader", find the leader and ask it.
+    // Only the leader returns the sets. If none of `servers` does, but one says "not the leader", find the leader and
+    // ask it.
     Ok(match answers.into_iter().flatten().next() {
         Some(sets) => sets,
         None if has_elections => cx.admin.in_sync_sets(&leader(cx, None).await?, &[]).await?,

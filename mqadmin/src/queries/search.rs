@@ -58,8 +58,8 @@ pub(crate) struct Found<T> {
 struct RemainingRange {
     from: i64,
     to: i64,
-    /// The earliest store time of the queue's matches so far. A new match is ranked by this time instead of its own, so
-    /// that the queue's matches stay in offset order even if the broker's clock was set back.
+    /// The earliest store time of the queue's matches so far. A match with a later time is ranked by this one instead.
+    /// The queue's matches thus stay in offset order, even if the broker's clock was set back.
     oldest_ms: i64,
     stop: Option<Stop>,
 }
@@ -206,8 +206,8 @@ impl Search<'_> {
                 for (&(index, (from, to)), answer) in chunks.iter().zip(answers) {
                     let range = &mut ranges[index];
                     match answer {
-                        // Discard the chunk if the eviction below has stopped this queue, after an earlier answer of
-                        // this round.
+                        // Discard the chunk if its queue was stopped earlier in this round, when one of its matches was
+                        // evicted (see below).
                         Ok(_) if range.stop.is_some() => {}
                         Ok(matches) => {
                             examined += to - from;

@@ -120,7 +120,7 @@ impl Selection {
     pub(crate) fn take_warning(&self) -> Option<String> {
         let mut warnings = Vec::from_iter(self.take_unreadable_warning());
         let mismatches = self.where_filter.as_ref()?.warnings();
-        // Report mismatches only once, because the `tail` command calls this after every batch.
+        // Warn only once of values that could not be compared, because the `tail` command calls this after every batch.
         if !mismatches.is_empty() && !self.has_warned_of_mismatches.replace(true) {
             warnings.extend(mismatches);
         }

@@ -11,7 +11,7 @@ use crate::connection::context::BrokerAddress;
 pub(crate) const RETENTION_KEYS: [&str; 2] = ["fileReservedTime", "deadLetterReserveTime"];
 
 /// Whether brokers create this topic for themselves: a system topic, a topic named after a broker or cluster, or a
-/// cluster's topic for request-reply messaging (`CLUSTER_REPLY_TOPIC`).
+/// cluster's topic for request-reply messaging (such as `DefaultCluster_REPLY_TOPIC`).
 pub(crate) fn is_broker_topic(topic: &str, brokers: &[BrokerAddress]) -> bool {
     let is_named_after = |broker: &BrokerAddress| {
         let without_postfix = topic.strip_suffix(name::REPLY_TOPIC_POSTFIX);

@@ -123,7 +123,7 @@ impl CommandSpec {
             .args((!is_variadic).then(|| Arg::new(UNEXPECTED_ARGS).num_args(0..).hide(true)))
             .bin_name(format!("mqadmin {name}"))
             .about(self.about)
-            // Starts like the help of RocketMQ's `mqadmin`, because scripts look for that text.
+            // The help says `usage:` as RocketMQ's `mqadmin` does, because scripts look for that text.
             .help_template("{about-with-newline}\nusage: {usage}\n\n{all-args}{after-help}")
             .after_help(format!("Example:\n  {}", self.example_as(name)))
     }

@@ -1,8 +1,8 @@
 //! Finds the inactive broker sets in a catalog, such as draining or retired ones. The name server keeps producers away
 //! from such a set, even if the set still registers writable queues.
 //!
-//! Name servers of different releases may decode a value differently. Their copies of the catalog still cannot diverge,
-//! since decoded values are used only in answers and never change the replicated state.
+//! Name servers of different releases may decode the value of a catalog entry differently. Their copies of the catalog
+//! still cannot diverge, since decoded values are used only in answers and never change the replicated state.
 
 use minimq_protocol::Command;
 use minimq_protocol::internal::catalog::entries::{SetEntry, SetState};

@@ -149,8 +149,8 @@ impl Catalogs {
             .unwrap_or_else(|| Vec::from_iter(parts.iter().map(Part::to_string)).join(";")))
     }
 
-    /// Returns the proposal with the name of its cluster, or `None` if no catalog has the topic, or if some broker set
-    /// cannot handle the `order` field yet.
+    /// Builds the proposal that makes `change`, and returns it with its cluster's name. `None` if no catalog has the
+    /// topic, or if some broker set cannot handle the `order` field yet.
     pub(super) fn propose_order(
         &self,
         topic: &str,
@@ -163,8 +163,8 @@ impl Catalogs {
             mut entry,
         } = self.find_topic(topic)?;
         // Add the field `order` to an entry only if all sets that are not retired run a release that supports it. The
-        // release of a set is unknown until the set reports to this leader. Meanwhile an operator's change assumes
-        // support, whereas `Adopt` is postponed.
+        // release of a set is unknown until the set reports to this leader. Meanwhile an operator's change goes ahead,
+        // whereas `Adopt` is postponed.
         let can_be_postponed = matches!(change, OrderChange::Adopt(_));
         let accepts_order_field = |set| {
             catalog.state_of(set) == SetState::Retired

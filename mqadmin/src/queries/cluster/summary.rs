@@ -189,8 +189,8 @@ fn master_send_problem(master: &Node) -> Option<SendAvailability> {
         ))
     } else if master.failure(ProblemKind::Sends).is_some() {
         SendAvailability::Refused(format!("the master {name} reports a problem"))
-    // `master.is_disk_full()` above is the broker's own report. `broker.is_disk_full()` also guesses from the disk
-    // usage, so it yields only `MayFail`.
+    // `master.is_disk_full()` above is the broker's own report. `broker.is_disk_full()` also infers a full disk from
+    // its usage. That is only a guess, so it yields `MayFail`.
     } else if broker.is_disk_full() {
         SendAvailability::MayFail("the master's disk is nearly full")
     } else if is_unready || master.failure(ProblemKind::Server).is_some() {

@@ -41,7 +41,7 @@ fn check_archive_error(node: &Node, status: &ArchiveStatus, findings: &mut Vec<F
     let set = &node.broker.address.broker_name;
     // Replace the generic health finding, which has the same reason but no specific remedy.
     findings.retain(|existing| !(existing.kind == KIND_UNHEALTHY && existing.reason == *error));
-    // The archive is read-only while this set is not its owner, as after a restore. `archive adopt` makes it the owner.
+    // A set cannot write to an archive that it does not own, as after a restore. `archive adopt` makes it the owner.
     let (kind, remedy) = if status.is_read_only {
         (
             "archive not adopted",

@@ -62,8 +62,8 @@ pub(super) fn is_halted_by_lost_nodes(state: &ClusterState, set: &BrokerSet) -> 
         && (set.lacks_members() || set.master().is_none())
 }
 
-/// The advice to force an election, if the set needs one. It does if no running member is known to have all
-/// acknowledged messages, because it then waits for a member that is down.
+/// The advice to force an election, if the set needs one. If no running member is known to have all acknowledged
+/// messages, the set has no master until a member that is down returns.
 pub(super) fn forced_election(set: &BrokerSet) -> Option<String> {
     let running = || set.nodes.iter().filter(|node| node.is_running());
     let is_unelectable = |node: &Node| {

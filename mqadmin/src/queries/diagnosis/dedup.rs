@@ -69,7 +69,8 @@ pub(super) fn find_short_windows(
     findings: &mut Vec<Finding>,
 ) {
     for (key, seconds) in stats {
-        // A broker reports this key only if the window falls short. The value is the number of seconds covered.
+        // A broker reports this key only if it remembers sends for less than the configured window. The value is that
+        // time in seconds.
         if let Some(topic) = key.strip_prefix(SHORT_WINDOW) {
             findings.push(finding(
                 Severity::Warning,

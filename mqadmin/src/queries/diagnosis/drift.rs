@@ -88,8 +88,8 @@ pub(super) async fn examine(cx: &Context, masters: &[Master<'_>], findings: &mut
 }
 
 impl DriftCategory {
-    /// The advice for a key whose values differ. Of two numbers it suggests the larger, because a smaller time or limit
-    /// could lose messages.
+    /// The advice for a key whose values differ. If both values are numbers, it suggests the larger, because a smaller
+    /// time or limit could lose messages.
     fn remedy(&self, name: &str, key: &str, values: [Option<&Value>; 2]) -> String {
         if self.kind == BROKER_CONFIG.kind && !CLUSTER_KEYS.contains(&key) {
             return format!(

@@ -51,8 +51,8 @@ pub(super) async fn examine(
         )
         .with_group(group)
     }));
-    // `masters` are the brokers that answered earlier in the diagnosis. Keep only their errors, since the other brokers
-    // were already reported as unreachable.
+    // `masters` are the brokers that answered earlier in the diagnosis. Keep only the errors that name one of them. The
+    // other brokers were already reported as unreachable.
     let failures = failures
         .into_iter()
         .filter(|text| {
@@ -239,7 +239,8 @@ fn check_duplicate_ids(groups: &[GroupProgress], findings: &mut Vec<Finding>) {
     }
 }
 
-/// Asks the connected members of groups for their queues. Returns the reports of the groups that pull.
+/// Asks the connected members of each group which queues they own, and adds a finding if one does not answer. Returns
+/// the answers of the groups that are not in receive mode.
 async fn check_members<'g>(
     cx: &Context,
     groups: &'g [GroupProgress],
@@ -263,7 +264,8 @@ async fn check_members<'g>(
     let mut reports = Vec::new();
     for (group, answer) in asked.iter().zip(answers) {
         match answer {
-            // Members in receive mode own no queues. So for such a group, check only whether other members pull.
+            // Members in receive mode own no queues. If a group has such a member, check only whether another member
+            // owns queues, because messages are then consumed twice.
             Ok(members) if members.values().any(is_receiving_member) => {
                 let pulls = members.values().any(|info| !info.mq_table.is_empty());
                 findings.extend(pulls.then(|| {
@@ -341,7 +343,8 @@ async fn received_queues<'g>(cx: &Context, groups: &'g [GroupProgress]) -> Recei
     received
 }
 
-/// Finds groups in receive mode that read a FIFO topic without keeping its order, or have too many messages in flight.
+/// Finds groups in receive mode that have too many messages in flight, or that read a FIFO topic without keeping its
+/// order.
 fn check_receiving_groups(received: &ReceivedByGroup<'_>, findings: &mut Vec<Finding>) {
     for (group, queues) in received {
         let full = queues

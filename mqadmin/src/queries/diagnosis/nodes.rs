@@ -110,8 +110,8 @@ fn unregistered_finding(node: &Node) -> Finding {
 /// The findings for the problems that a node reports about itself. Problems caused by its disk are replaced by one disk
 /// finding, and mere symptoms of other nodes being down are omitted.
 fn reported_problem_findings(state: &ClusterState, set: &BrokerSet, node: &Node) -> Vec<Finding> {
-    // Skip the replication error: the replication check reports it with a better remedy. If a slave has that error,
-    // skip its other replication problems too, since they follow from it.
+    // Skip the error in the node's replication report: `replicas.rs` reports it with a better remedy. If a slave has
+    // that error, skip its other replication problems too, since they follow from it.
     let replication_error = node
         .replication
         .as_ref()

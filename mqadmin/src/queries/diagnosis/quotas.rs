@@ -5,7 +5,7 @@ use crate::connection::context::{BrokerAddress, Context};
 use crate::output::text;
 use crate::queries::quotas::{Quota, quotas_at};
 
-/// Asks the brokers in `alive`. `registered` only supplies their names.
+/// Asks the brokers in `alive`. `registered` serves only to look up their names by address.
 pub(super) async fn examine(
     cx: &Context,
     alive: &[&BrokerAddress],

@@ -231,8 +231,8 @@ fn check_has_slaves(layout: Layout, set: &BrokerSet, master: &Node) -> Option<Fi
 
 fn check_replicating(slave: &Node) -> Option<Finding> {
     let error = slave.replication.as_ref()?.trouble.as_ref()?;
-    // A slave that merely cannot reach its master still reports itself as ready. If this error makes it not ready, the
-    // cause is another one, and waiting will not help.
+    // A slave that merely cannot reach its master still reports itself as ready. So a slave that reports itself as not
+    // ready because of `error` has a worse problem, which only an operator can solve.
     let needs_operator = (slave.problems())
         .any(|problem| problem.impact == Impact::NotReady && problem.reason.starts_with(error));
     let remedy = match needs_operator {

@@ -37,7 +37,7 @@ pub(super) fn finding_from_problem(subject: &str, problem: &Problem) -> Finding 
     )
 }
 
-/// The advice must hold however the servers are deployed.
+/// The advice for each kind of problem. It must be valid for nodes, for separate roles and for a single process.
 fn remedy(kind: ProblemKind) -> &'static str {
     match kind {
         ProblemKind::Server | ProblemKind::Proxy | ProblemKind::Timers => "read this server's log",

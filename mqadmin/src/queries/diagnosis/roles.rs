@@ -59,7 +59,8 @@ fn name_server_findings(layout: Layout, server: &NameServer) -> Vec<Finding> {
             remedy,
         )];
     }
-    // Report a missing leader, unless the server's disk is failing: starting other servers would not help then.
+    // Report that the server knows no Raft leader, unless its disk is failing: starting other servers would not help
+    // then.
     if server.elections == Elections::NoLeader && server.state.disk_failure().is_none() {
         return vec![finding(
             Severity::Error,

@@ -29,7 +29,8 @@ const LOOKS: u32 = 10;
 /// A message may first be seen in a handler only at look N. The watch is then extended by N looks, so that the message
 /// gets the full time. This is the largest such N.
 const EXTRA_LOOKS: u32 = LOOKS / 2;
-/// A message counts as stuck only after this many times the handler's usual duration. Until then it is merely slow.
+/// A message counts as stuck only once it has taken this many times as long as the handler usually does. Until then it
+/// is merely slow.
 const USUAL_TIMES: f64 = 2.0;
 
 /// What the members have reported, by client id.
@@ -37,8 +38,8 @@ pub(super) type MemberReports = BTreeMap<String, ConsumerRunningInfo>;
 /// For each group in receive mode, the queues from which it receives.
 pub(super) type ReceivedByGroup<'g> = BTreeMap<&'g str, Vec<ReceivedQueue>>;
 
-/// Watches all members and all groups in receive mode concurrently. `reports` come from the groups that pull. Paused
-/// groups are skipped, because their members hold messages on purpose.
+/// Watches all members and all groups in receive mode concurrently. `reports` has the first look at each member of the
+/// groups that pull. Paused groups are skipped, because their members hold messages on purpose.
 pub(super) async fn examine(
     cx: &Context,
     groups: &[GroupProgress],
@@ -187,8 +188,8 @@ impl Watch {
     }
 
     /// Whether the member has finished later messages of a still queue. If so, it holds fewer messages than it has
-    /// pulled since the first unfinished one. `pulled_to` has the result of `pull_offsets`, and must have been read
-    /// before the last look.
+    /// pulled since the first unfinished one. `pulled_to` comes from `pull_offsets`. It must be read before the last
+    /// look, or later pulls would count as finished.
     fn has_overtaken(&self, pulled_to: &BTreeMap<MessageQueue, i64>) -> bool {
         // With a filter, the member also holds fewer messages than it has pulled, so only unfiltered topics count.
         let gets_all = |topic: &str| {
@@ -258,7 +259,8 @@ async fn watch_member(
     let is_message_at_fault = watch.is_active
         || watch.still.len() == 1 && has_idle_threads(&watch.last_report)
         || watch.has_overtaken(&pulled_to);
-    // The remedy, `group skip`, cannot move a broadcasting member.
+    // A broadcasting member gets only the general finding below, because `group skip`, the remedy for a blocked queue,
+    // cannot move it.
     if is_message_at_fault && !hanging.is_empty() && group.model == Some(MessageModel::Clustering) {
         return cx
             .map_concurrently(&hanging, |(queue, offset)| {
@@ -294,8 +296,8 @@ async fn watch_member(
 }
 
 /// Watches a group in receive mode. The broker cannot see handlers, and a job may take long by design. So a message is
-/// reported only if it stays unacknowledged during the watch, and has also waited for `--late`. Besides, it must at
-/// some look have been the only message in flight of its queue.
+/// reported only if three things hold. It has waited for `--late`. It stays unacknowledged during the watch. At some
+/// look, it is its queue's only message in flight.
 async fn watch_receivers(
     cx: &Context,
     group: &GroupProgress,

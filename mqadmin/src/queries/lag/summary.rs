@@ -88,7 +88,7 @@ impl Lag {
         })
     }
 
-    /// Whether the oldest message has waited for `limit`, and the group will not catch up within that time either.
+    /// Whether the oldest message has waited for `limit`, and the group will not catch up within another `limit`.
     pub(crate) fn is_late(&self, limit: Duration) -> bool {
         let catches_up = -self.growth_rate * limit.as_secs_f64() >= self.waiting as f64;
         self.oldest_age.is_some_and(|time| time >= limit) && !catches_up
