@@ -1,5 +1,5 @@
-//! Whether the proxy dismisses its clients. The program that embeds the proxy orders that when this machine cannot
-//! serve them, but another could.
+//! Whether the proxy dismisses its clients. The program that embeds the proxy orders a dismissal when this machine
+//! cannot serve them, but another could.
 
 use std::time::Duration;
 
@@ -18,8 +18,9 @@ impl Dismissal {
         *self.0.borrow()
     }
 
-    /// Returns when a connection should end. A client that connects during a dismissal may have no other machine to go
-    /// to, so it gets the time `grace` to learn what is wrong.
+    /// Returns when a connection should end, which is normally as soon as a dismissal begins. A client that connects
+    /// during a dismissal may have no other machine to go to. Its connection therefore stays open for `grace`, so that
+    /// the client can learn what is wrong.
     pub(crate) async fn until_due(&self, grace: Duration) {
         if self.is_on() {
             tokio::time::sleep(grace).await;

@@ -80,7 +80,7 @@ impl JsonFile {
             "proxyMode" => {
                 let wrong =
                     |_| format!("{origin}: proxyMode={value} is wrong: expected cluster or local");
-                // `true` ignores case.
+                // The argument `true` makes the parsing ignore case.
                 self.mode = Some(ProxyMode::from_str(&value, true).map_err(wrong)?);
             }
             "brokerConfigPath" => self.broker_file = Some(value.into()),

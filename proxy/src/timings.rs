@@ -28,7 +28,7 @@ pub struct Timings {
     pub poll: Duration,
     /// The duration of one long poll, if a receive polls several brokers in turn.
     pub short_poll: Duration,
-    /// A broker that answers a poll this much too late counts as failed.
+    /// A broker counts as failed if it has not answered this long after the end of a poll's duration.
     pub poll_grace: Duration,
     /// How long the proxy waits in the background for a late poll answer, so that it can release the messages in that
     /// answer.
@@ -54,8 +54,8 @@ pub struct Timings {
     pub accept_backoff: Duration,
     /// The time within which a new connection must send its first byte and complete its TLS handshake.
     pub handshake: Duration,
-    /// After this long without a call, a connection is closed, and a client is forgotten. Either can happen up to twice
-    /// as late.
+    /// After this long without a call, a connection is closed, and a client is forgotten. The proxy may take up to
+    /// twice as long to notice.
     pub idle: Duration,
     /// A client is remembered for this long after the end of a connection. The SDKs send a heartbeat at least every 30
     /// s.

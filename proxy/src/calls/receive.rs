@@ -271,8 +271,9 @@ async fn wait_for_messages(
             if terminations() != initial_terminations {
                 return Ok(None);
             }
-            // The wait is over, a broker has answered, and the call's deadline is near: skip the remaining brokers.
-            // Even a poll without waiting takes time at a broker that scans a backlog, and several such polls add up.
+            // Skip the remaining brokers if the wait is over, a broker has answered, and the call's deadline is near.
+            // Even a poll that does not wait takes time at a broker that scans a backlog, so several such polls could
+            // overrun the deadline.
             if has_empty_answer
                 && Instant::now() >= until
                 && call.time_left() < call.context.timings.receive_margin

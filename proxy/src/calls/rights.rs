@@ -28,8 +28,7 @@ impl Call {
             let authenticating_broker = slot.authenticating_broker();
             slot.revoke_after(async move {
                 let refusal = wait_for_revocation(&call, authenticating_broker).await;
-                // Forget all the client's topics. Its next calls register those topics again for which it still has
-                // rights.
+                // Forget all the client's topics. Its next calls add back the topics for which it still has rights.
                 let mut activity = call.session.member.activity.lock();
                 activity.published.clear();
                 activity.subscriptions.clear();

@@ -465,8 +465,8 @@ fn queue_for_dedup<'r>(
     })
 }
 
-/// The consistent hash of Lamping and Veach (arXiv:1406.2294). When queues are added at the end, few message groups
-/// move to another queue.
+/// The consistent hash of Lamping and Veach (arXiv:1406.2294). When queues are added at the end, only a few message
+/// groups move to another queue.
 fn jump_hash(key: i32, count: i32) -> i32 {
     let mut key = i64::from(key) as u64;
     let mut bucket = 0;

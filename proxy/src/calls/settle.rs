@@ -336,8 +336,8 @@ pub(crate) async fn forward_to_dead_letters(
         receipt.send_to_broker(call, command).await
     };
     match forwarded.await {
-        // Push consumers retry this call after any failure, so an invalid handle is reported as success. The message is
-        // then already acknowledged, or will be redelivered.
+        // Push consumers retry this call after any failure, so an invalid handle is reported as success. A message with
+        // an invalid handle is either acknowledged already, or will be redelivered.
         Err(refusal) if refusal.code != code::INVALID_RECEIPT_HANDLE => Err(refusal),
         _ => Ok(success()),
     }

@@ -73,9 +73,9 @@ pub(crate) fn open(
     headers: &Headers,
     commands: RequestReader,
 ) -> Result<Frames> {
-    // Create a `Call` only to validate the headers. While a `Call` lives, its client is registered on the connection.
-    // The client must not stay registered before its first settings arrive, because only then does a broker check the
-    // client's account.
+    // Create a `Call` only to validate the headers, and drop it at once. A living `Call` keeps its client registered on
+    // the connection. The client must not stay registered before its first settings arrive, because only then does a
+    // broker check the client's account.
     drop(Call::new(connection, headers)?);
     let connection = connection.clone();
     let headers = headers.clone();
@@ -257,8 +257,8 @@ async fn record_refused_start(call: &Call, settings: &Settings, refusal: &Refusa
     }
 }
 
-/// Sends the first settings again after each pause, because the Node.js SDK misses settings that arrive before it has
-/// fetched all its routes.
+/// Sends the first settings again after each of the `pauses`, because the Node.js SDK misses settings that arrive
+/// before it has fetched all its routes.
 async fn resend_settings(
     sender: mpsc::WeakSender<tonic::Result<Bytes>>,
     command: Bytes,
@@ -309,9 +309,9 @@ fn ignore_missing_topic<T>(result: Result<T>) -> Result<Option<T>> {
     }
 }
 
-/// Gets a group's settings from a broker of `topic`, or from any broker. The broker also authenticates the client.
-/// Callers rely on that, because `ensure_publishing` and `ensure_subscribed` contact no broker if the client has
-/// already registered the topic.
+/// Gets a group's settings from a broker of `topic`, or from any broker. Some callers use this only to have the broker
+/// authenticate the client. `ensure_publishing` and `ensure_subscribed` are not enough for that, because they contact
+/// no broker if the client has already registered the topic.
 async fn authenticate_and_describe(
     call: &Call,
     topic: Option<&str>,

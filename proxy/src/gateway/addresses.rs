@@ -1,5 +1,5 @@
-//! Resolves the internal address to dial, and rewrites the name servers' answers so that clients see only the gateways'
-//! advertised addresses.
+//! Finds the internal address that the gateway must dial for a client. Also rewrites the name servers' answers, so that
+//! clients see only the gateways' advertised addresses.
 
 use minimq_protocol::body::{BrokerData, ClusterInfo, TopicList, TopicRouteData};
 use minimq_protocol::code::request;
@@ -114,8 +114,8 @@ impl Addresses<'_> {
         }
     }
 
-    /// For the health check: why routes cannot be rewritten although this gateway has an advertised address. `None` if
-    /// they can be rewritten, or if there is no advertised address.
+    /// For the health check. If this gateway has an advertised address but cannot rewrite routes, returns the reason.
+    /// Otherwise returns `None`.
     pub(super) fn problem(&self) -> Option<String> {
         let served = match self.served_set() {
             Ok((_, served)) => served,

@@ -195,8 +195,8 @@ impl NameServerCall {
         Ok(answer)
     }
 
-    /// Replaces the broker addresses in an answer. A client that knows about gateways gets the internal addresses, with
-    /// which it can ask the gateway for a specific server.
+    /// Replaces the broker addresses in an answer. A request with `KNOWS_GATEWAYS_FIELD` is answered with the internal
+    /// addresses instead, so that its client can select a specific server.
     async fn rewrite(&self, mut answer: Command) -> Result<Command, Refusal> {
         let knows_gateways = frame::parse(self.frame.clone())
             .is_ok_and(|request| request.ext.contains(KNOWS_GATEWAYS_FIELD));

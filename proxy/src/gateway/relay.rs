@@ -73,7 +73,8 @@ enum RelayMode {
 }
 
 enum Event {
-    /// An upstream connection has ended. The client is not registered on the connection that will replace it.
+    /// An upstream connection has ended. The client's next request opens a new one, on which the server has had no
+    /// heartbeat from the client yet.
     ServerChanged,
     SelectedServerLost,
     ClientLeft,
@@ -89,7 +90,7 @@ struct Activity {
 struct Relay {
     dialer: ClientDialer,
     client: FrameStream,
-    /// To the master, or to the server that the client has selected.
+    /// The connection to the master, or to the server that the client has selected.
     primary: Upstream,
     filter_server: Upstream,
     name_servers: NameServerRelay,
@@ -175,9 +176,9 @@ impl Relay {
                     tick.set(sleep(timings.short_timeout));
                 }
                 () = &mut dismissal, if !self.administers => {
-                    // `select!` tests the guard only once, before it waits. Since then, the first branch may have
-                    // relayed an administrator's request, even within this same poll. So test again. In later rounds of
-                    // the loop, the guard keeps the finished `dismissal` from being polled again.
+                    // `select!` tests this branch's `if` only once, before it waits. The first branch may have relayed
+                    // an administrator's request since then, so test `administers` again. In later rounds of the loop,
+                    // the `if` keeps the finished `dismissal` from being polled again.
                     if !self.administers {
                         break self.drain().await;
                     }
@@ -294,8 +295,9 @@ impl Relay {
             // Even answers that are being withheld are written once their buffer is full.
             let may_write = self.mode != RelayMode::WithholdingAnswers || to_client.is_congested();
             let is_flushed = may_write && self.client.poll_flush(cx).is_ready();
-            // Loop again if a full queue may have room now: answers were flushed, or paused reading can resume. While
-            // reading from a connection was paused, no waker was registered for it, so nothing else would poll it.
+            // Loop again if a full buffer may have room now, because answers were flushed or reading from the client
+            // can resume. A connection that was paused for lack of room has registered no waker, so nothing else would
+            // poll it.
             let has_new_room = has_answers && is_flushed || requests.is_ready() && self.may_read();
             if !has_new_room {
                 return Poll::Pending;

@@ -99,8 +99,8 @@ impl Gateway {
         self.stopping.run_until_cancelled(following).await;
     }
 
-    /// Brokers without users may be relying on a firewall, but the gateway lets anybody reach them through the proxy's
-    /// port.
+    /// Warns once if a broker set has no users. Its operator may be relying on a firewall, but the gateway lets anybody
+    /// reach the brokers through the proxy's port.
     async fn warn_if_open(&self, port: SocketAddr) {
         if port.ip().is_loopback() {
             return;
@@ -124,7 +124,8 @@ impl Gateway {
         }
     }
 
-    /// A health message if the gateway cannot build clients' routes from the advertised addresses.
+    /// For the health check: the reason why the gateway cannot put the advertised addresses into clients' routes, if
+    /// there is one.
     pub(crate) fn problem(&self) -> Option<String> {
         let topology = self.topology.cached().ok()?;
         self.addresses(&topology).problem()

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::gateway::request::Refusal;
 use crate::timings::Timings;
 
-/// The last topology, or why there has been none yet.
+/// The last fetched topology, or the reason why no fetch has succeeded yet.
 pub(super) type TopologyResult = Result<Arc<Topology>, String>;
 
 pub(super) struct TopologyWatch {

@@ -133,8 +133,8 @@ impl Upstream {
         }
     }
 
-    /// Called during shutdown. Retires the connection if it has long polls. Only closing cancels those polls. Otherwise
-    /// the server would still answer them with messages.
+    /// Called during shutdown. Retires the connection if it has long polls. Closing is the only way to cancel those
+    /// polls, which the server would otherwise still answer with messages.
     pub(super) fn end_long_polls(&mut self) {
         if self
             .in_flight

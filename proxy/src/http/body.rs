@@ -19,7 +19,7 @@ pub(super) fn announced_len(body: &Incoming) -> usize {
     usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX)
 }
 
-/// Memory is charged only as the bytes arrive.
+/// Reads the whole body. Memory is charged as the bytes arrive, not in advance for the announced length.
 pub(super) async fn read(
     context: &Context,
     mut body: Incoming,

@@ -79,8 +79,8 @@ fn parse_basic(authorization: &[u8]) -> Option<(String, String)> {
         .then(|| (user.to_owned(), password.to_owned()))
 }
 
-/// After a broker has allowed a request, keeps the session alive and periodically renews its registration, as an SDK
-/// would.
+/// Called after a broker has allowed a request. Keeps the session alive, and from time to time renews the client's
+/// registration at the brokers, as an SDK's heartbeats would.
 pub(super) fn keep_session(call: &Call) {
     let context = &call.context;
     context.sessions.linger(call.session.clone());

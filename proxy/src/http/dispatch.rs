@@ -46,8 +46,8 @@ pub(crate) async fn handle_request(
         return forbidden("HTTP is turned off at this port: set httpEnable=true, or use an SDK");
     }
     // Keep browsers out, or any web page could post to a cluster without user accounts, such as one on a laptop.
-    // Browsers send `Origin` with every POST. They do so even to the page's own host, so DNS rebinding is caught too. A
-    // browser's GET has no `Origin`, so no GET may touch data.
+    // Browsers send `Origin` with every POST, even to the page's own host, so this check catches DNS rebinding too. A
+    // browser's GET may lack `Origin` and pass, so no GET route may touch data.
     if request.headers().contains_key(ORIGIN) {
         return forbidden(
             "web pages may not use this port, so a request must not have the header Origin: call it from your server",

@@ -70,8 +70,8 @@ impl Error {
         Self::new(ErrorName::InvalidRequest, message)
     }
 
-    /// The error for a failed send, which says whether its messages may have been stored. Requests other than sends can
-    /// always be repeated safely.
+    /// The error for a failed send, which says whether its messages may have been stored. Other requests need no such
+    /// warning, because they can always be repeated safely.
     pub(super) fn of_store(refusal: Refusal) -> Self {
         if refusal.retry != Retry::OutcomeUnknown {
             return refusal.into();

@@ -11,9 +11,9 @@ use crate::http::error::{Error, Result};
 /// A message has at most 128 properties. This limit leaves room for all of them, and for as many keys.
 const MAX_PARAMETERS: usize = 256;
 
-/// Decodes the escapes in a part of a URL. Unlike a browser, it refuses a `%` that starts no escape. The names of
-/// dead-letter topics contain `%`. If they were accepted unescaped, most would work, but some would be misread as
-/// escapes.
+/// Decodes the escapes in a part of a URL. Unlike a browser, it refuses a `%` that starts no escape. This matters for
+/// dead-letter topics, whose names contain `%`. If unescaped names were accepted, most would work, but `%DLQ%dead`
+/// would be misread, because `%de` is an escape.
 pub(super) fn unescape(text: &str) -> Result<String> {
     let is_escape = |rest: &str| {
         let digits = rest.as_bytes().get(..2);

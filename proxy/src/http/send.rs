@@ -38,8 +38,8 @@ const CLOUD_EVENTS: &str = "ce-";
 const LEAST_MILLISECONDS: i64 = 10_000_000_000;
 const BATCH_EXAMPLE: &str = r#"{"messages":[{"body":"hello"}]}"#;
 
-/// A message id includes an IP address, but every proxy passes the loopback address. The random salt is therefore what
-/// keeps the ids of different proxies apart.
+/// Generates the ids of messages sent over HTTP. An id includes an IP address, but every proxy uses the loopback
+/// address here. A random number in the id keeps the ids of different proxies apart.
 static IDS: LazyLock<UniqueKeyGenerator> = LazyLock::new(|| {
     let ip = Ipv4Addr::LOCALHOST.into();
     UniqueKeyGenerator::new(
@@ -161,7 +161,7 @@ impl Sending<'_> {
         }))
     }
 
-    /// `max_len` gets the size limit of a message's body, and returns the size limit of the request.
+    /// Reads the request's body. `max_len` computes the request's size limit from the size limit of a message's body.
     async fn read_body(
         &self,
         body: Incoming,

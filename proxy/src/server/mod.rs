@@ -63,7 +63,7 @@ impl Proxy {
     /// Binds the port and accepts connections. Must be called inside a tokio runtime.
     ///
     /// # Errors
-    /// [`StartError`]. It is no error if the name servers cannot be reached.
+    /// Returns a [`StartError`] if the proxy cannot start. Unreachable name servers do not prevent the start.
     pub fn start(config: &Config<ProxyConfig>) -> Result<Running, StartError> {
         Self::start_with(config, Timings::default(), &Host::default())
     }

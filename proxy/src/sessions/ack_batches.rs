@@ -3,7 +3,7 @@
 //!
 //! The first acknowledgement opens a batch, yields so that the other ready calls of its connection can join, and then
 //! sends the batch. No timer is involved. If one of the receipt handles has expired, the broker's answer does not say
-//! which. So after anything but full success, each acknowledgement is repeated alone, which is harmless because
+//! which one. So unless the whole batch succeeds, each acknowledgement is sent again alone. That is harmless, because
 //! acknowledgements are idempotent.
 
 use std::collections::BTreeMap;
@@ -66,9 +66,9 @@ struct ItemKey {
 }
 
 impl AckBatches {
-    /// Returns whether the broker has confirmed `ack` as part of a batch. If not, the caller must send it alone.
-    /// `call_broker` gets the request and the earliest deadline of the batch's calls, and returns the broker's answer
-    /// on success.
+    /// Returns whether the broker has confirmed `ack` as part of a batch. If not, the caller must send `ack` alone. If
+    /// `ack` opens the batch, `call_broker` is used to send it. That function gets the request and the earliest
+    /// deadline of the batch's calls, and returns the broker's answer on success.
     pub(crate) async fn acknowledge<F: Future<Output = Option<Command>>>(
         &self,
         ack: Ack<'_>,

@@ -16,8 +16,8 @@ use crate::wire::{RecoverTransaction, Resource, TelemetryCommand};
 const CHECK_OVERHEAD: usize = 1024;
 
 /// The broker addresses the check to any producer of the topic. That producer may have no open stream, or no code that
-/// answers checks. So if the addressee lacks a stream or has never sent a transaction, the proxy chooses among all its
-/// producers of the topic that have a stream. It prefers one that has sent transactions.
+/// answers checks. So if the `addressee` lacks a stream or has never sent a transaction, the proxy chooses among all
+/// its clients that publish to the topic and have a stream. It prefers a client that has sent transactions.
 pub(crate) fn forward_check(
     request: &Command,
     addressee: &Member,

@@ -32,11 +32,13 @@ pub(crate) struct PublishedTopic {
     pub(crate) rules: SendRules,
     /// The topic as the client names it, which may be without its namespace.
     pub(crate) requested_name: String,
+    /// One charge against the memory limit of this client, and one against that of all clients.
     pub(crate) _charges: [Charge; 2],
 }
 
 pub(crate) struct SubscribedTopic {
     pub(crate) data: SubscriptionData,
+    /// One charge against the memory limit of this client, and one against that of all clients.
     pub(crate) _charges: [Charge; 2],
 }
 

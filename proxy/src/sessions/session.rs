@@ -96,7 +96,8 @@ impl Sessions {
         lingering.lock().clear();
     }
 
-    /// At the limit, drops all lingering sessions, so that they do not keep a new client out.
+    /// If there are `limit` sessions and `identity` has none, drops all lingering sessions, so that they do not keep a
+    /// new client out.
     fn make_room_for(&self, identity: &Identity, limit: usize) {
         let all = self.all.lock();
         if all.len() >= limit && !all.contains_key(identity) {

@@ -134,6 +134,7 @@ struct SlotEntry {
 pub(crate) struct ClientSlots {
     sessions: Arc<Sessions>,
     bindings: Mutex<HashMap<Identity, SlotEntry>>,
+    /// Notified when a client on this connection is refused for lack of credentials or rights.
     pub(crate) refused: Notify,
 }
 
@@ -185,7 +186,7 @@ impl ClientSlots {
         }
     }
 
-    /// Removes the client of this slot, unless the client has a newer slot.
+    /// Removes the connection's entry for this slot's client, unless the client has a newer slot.
     fn unbind(&self, slot: &ClientSlot) {
         let mut bindings = self.bindings.lock();
         let entry = bindings.get(&slot.identity);

@@ -29,7 +29,7 @@ impl TelemetrySender {
         is_first_on_stream: bool,
         poll_interval: Duration,
     ) {
-        // `check_room_for` fails only if the command is large and there is no room. `has_room` ignores the size.
+        // A small first command passes `check_room_for` even if there is no room, and so skips the wait.
         if !is_first_on_stream
             || self
                 .responses

@@ -30,7 +30,7 @@ pub(super) struct AuthorityRewriter {
     /// The bytes received so far of the next frame's header. For a padded HEADERS frame, this includes the pad length
     /// byte that follows the header.
     header: Vec<u8>,
-    /// The remaining bytes of the current frame: before its header block, in the block, and after it.
+    /// How many bytes of the current frame are still to come before its header block, in the block, and after it.
     left_before_block: usize,
     left_in_block: usize,
     left_after_block: usize,

@@ -140,7 +140,7 @@ impl Connection {
         }
     }
 
-    /// If a limit forbids the call, the error names that limit.
+    /// Counts a new call as open. If a limit forbids the call, the error names that limit.
     pub(super) fn open_call(self: &Arc<Self>) -> Result<OpenCall, String> {
         self.total_calls.fetch_add(1, Ordering::Relaxed);
         let already_open = self.open_calls.fetch_add(1, Ordering::Relaxed);

@@ -44,7 +44,8 @@ pub(super) async fn serve(connection: &Arc<Connection>, mut stream: Peeked) {
         correction,
         ..
     } = parts.io.into_inner();
-    // An idle connection times out too, but then there is no request to answer.
+    // Answer if hyper's own refusal was withheld, or if a partly read request has timed out. An idle connection times
+    // out too, but then there is no request to answer.
     let needs_answer = |failure: &hyper::Error| {
         matches!(correction, Correction::RefusalWithheld)
             || (failure.is_timeout() && !parts.read_buf.is_empty())
@@ -56,8 +57,9 @@ pub(super) async fn serve(connection: &Arc<Connection>, mut stream: Peeked) {
         if let Some(refusal) = refusal {
             write_last(&mut stream, count(connection, refusal)).await?;
         }
-        // Many clients read the answer only after they have written the whole request. So read the rest. Closing a
-        // socket with unread bytes would reset it, and the client would not learn why an oversized request was refused.
+        // Many clients read the answer only after they have written the whole request. So read and discard the rest of
+        // the request. Closing a socket with unread bytes would reset it, and the client would not learn why an
+        // oversized request was refused.
         tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
     };
     let closing = timeout(context.timings.drain, closing);
@@ -85,7 +87,7 @@ fn explain(failure: &hyper::Error, read_timeout: Duration) -> Error {
     }
 }
 
-/// Writes the last response after hyper has given up.
+/// Writes the connection's last response directly to the socket, because hyper no longer serves the connection.
 async fn write_last(stream: &mut Stream, response: Response<Vec<u8>>) -> io::Result<()> {
     let head = format!(
         "HTTP/1.1 {}\r\ncontent-type: application/json\r\ncontent-length: {}\r\nconnection: close\r\n\r\n",

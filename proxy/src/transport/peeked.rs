@@ -28,8 +28,8 @@ pub(super) enum Correction {
 }
 
 impl Peeked {
-    /// Whether `bytes` are hyper's own, empty refusal. The proxy's answers never match: all have a body, and a JSON
-    /// body cannot imitate the header, because it has no raw `\r\n`.
+    /// Whether `bytes` are hyper's own, empty refusal, which has the header `content-length: 0`. The proxy's answers
+    /// never match, because all have a body. A JSON body cannot imitate that header, because it has no raw `\r\n`.
     fn withholds(&mut self, bytes: &[u8]) -> bool {
         let withholds = matches!(self.correction, Correction::WithholdEmptyRefusal)
             && bytes.starts_with(b"HTTP/1.1 4")
