@@ -278,8 +278,8 @@ impl NamesrvConfig {
         ServerTls::from_keys(tls::values(self))
     }
 
-    /// TLS settings for connecting to the other name servers. Those are also this server's clients, so if it verifies
-    /// client certificates, it verifies their server certificates too.
+    /// TLS settings for connecting to the other name servers. They are also this server's clients. So if it verifies
+    /// the certificates of clients, it also verifies the certificates that those name servers present as servers.
     pub(crate) fn client_tls(&self) -> ClientTls {
         let mut tls = ClientTls::of_server(tls::values(self));
         tls.auth_server |= self.tls_auth_client;

@@ -13,7 +13,8 @@ pub(super) const MAX_CATALOGS: usize = 64;
 const MAX_NAME_BYTES: usize = 255;
 /// The highest revision at which a new catalog may start, so that later revisions cannot overflow.
 const MAX_FIRST_REVISION: i64 = 1 << 48;
-/// Size limit for ordinary changes. The reserve above it is for deletions and urgent changes.
+/// Size limit for all catalogs together after an ordinary change. Only deletions, urgent changes and drafts may use the
+/// reserve above it.
 const USUAL_LIMIT: usize = MAX_CATALOG_BYTES - RESERVED_BYTES;
 /// Size limit for a draft. It includes half of the reserve, because a draft may rebuild a catalog that had grown into
 /// the reserve. The other half stays free for deletions and urgent changes.

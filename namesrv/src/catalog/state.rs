@@ -211,7 +211,8 @@ impl Catalog {
             .then(|| keys.map(|key| &**key).collect())
     }
 
-    /// The keys whose values may have an order configuration. The answer to each registration of a broker needs them.
+    /// The keys whose values may have an order configuration. They are indexed because the name server looks them up
+    /// whenever it answers a broker's registration.
     pub(super) fn keys_with_order(&self) -> &BTreeSet<Key> {
         self.keys_with_order.get_or_init(|| {
             let entries = self

@@ -35,8 +35,8 @@ use crate::blocking::in_thread;
 
 /// Maximum size of a request other than a snapshot, bytes.
 const MAX_BODY: usize = 4 << 20;
-/// A leader is no longer reported as leader once no majority has answered it for this long. Its peers have started an
-/// election by then.
+/// Once no majority has answered the leader for this long, it stops describing itself as leader. Its peers have started
+/// an election by then.
 const QUORUM_TIMEOUT_MS: u64 = 5_000;
 
 pub(super) struct Refusal(i32, String);
@@ -131,8 +131,8 @@ impl Consensus {
         }
     }
 
-    /// Returns `None` unless the set `name` has had an election after `epoch`. After such an election, returns the
-    /// address of the set's last known master, or an empty string if there is none.
+    /// If the set `name` has had an election after `epoch`, returns the address of the set's last known master, or an
+    /// empty string if there is none. Otherwise returns `None`.
     pub(crate) fn newer_master(&self, name: &str, epoch: &str) -> Option<String> {
         let brokers = self.brokers.lock();
         self.state_machine.read(|sets| {
@@ -190,8 +190,9 @@ impl Consensus {
         let committed_member = set.members.get(&heartbeat.broker_id);
         let committed_store = committed_member.map(|member| member.store.as_str());
         // This group does not know the broker, yet the broker has taken part in elections, possibly those of another
-        // Raft group. Two groups must not both elect masters. So give the broker no role (an empty answer) until this
-        // group has formed. After that, refuse it if this group has only a minority of the broker's name servers.
+        // Raft group. Two groups must not both elect masters. So the broker gets no role (an empty answer) until this
+        // group has formed. Once it has formed, the broker is refused if this group has at most half of all name
+        // servers.
         if committed_store != Some(heartbeat.store_id) && self.may_be_of_other_group(&heartbeat) {
             if self.voter_count() == 0 {
                 return Ok(success.with_header(&ReportMemberResponse::default()));
@@ -322,8 +323,8 @@ impl Consensus {
         match header.step {
             step::APPEND => {
                 let rpc = serde_json::from_slice(&request.body)?;
-                // The last index that this member has acknowledged to the leader. If the member's log is shorter now,
-                // as after a restore, the member must rejoin under a new Raft id.
+                // The leader sends the last log index that this member has acknowledged to it. If the member's log is
+                // shorter now, as after a restore, the member must rejoin under a new Raft id.
                 let acknowledged_index = request
                     .ext
                     .get(CONFIRMED_FIELD)
@@ -414,8 +415,9 @@ impl Consensus {
         self.leader() == Some(self.id)
     }
 
-    /// Whether the heartbeats show a master election that this name server has missed because its disk hangs. While the
-    /// disk hangs, Raft cannot learn of a new leader.
+    /// Whether the brokers' heartbeats show a master election that this name server has missed because its disk hangs.
+    /// While the disk hangs, Raft cannot learn of a new leader, so the leader that this name server knows may be
+    /// outdated.
     pub(crate) fn has_missed_election(&self) -> bool {
         if !self.log.is_stalled() {
             return false;

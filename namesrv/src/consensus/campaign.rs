@@ -1,10 +1,11 @@
 //! The Raft election timer, which decides when this name server stands for leader.
 //!
-//! openraft's own timer has fixed timeouts, and each attempt at an election needs new fsyncs. With slow disks, no
-//! election would ever succeed. This timer waits longer if the disk is slow. It also sends the vote requests for the
-//! next term itself (*advance votes*) before it lets openraft start the election. When openraft repeats those requests,
-//! the voters have already fsynced their votes and answer in time. Only the votes that openraft collects count, so
-//! safety does not depend on this module.
+//! openraft's own timer has fixed timeouts, and each attempt at an election needs new fsyncs. With slow disks, every
+//! attempt would time out. The timer in this module waits longer if the disk is slow.
+//!
+//! This module also asks for the votes of the next term (*advance votes*) before it lets openraft start the election.
+//! When openraft repeats those requests, the voters have already fsynced their votes and answer in time. Only the votes
+//! that openraft collects count, so safety does not depend on this module.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -101,9 +102,9 @@ impl Consensus {
         if silence() <= max_silence || !self.brokers.lock().any_uses_quick_failover() {
             return false;
         }
-        // If the leader is silent and a master needs replacing too, treat the leader as gone without a probe. The two
-        // may share a hung disk. The leader would then still answer the probe, but could not commit the election of a
-        // new master.
+        // If the leader is silent and a master needs replacing too, treat the leader as gone without a probe. The
+        // leader and the master may share a hung disk. The leader would then still answer the probe, but could not
+        // commit the election of a new master.
         if silence() > max_silence + self.fsync_allowance() && self.is_master_election_due() {
             return true;
         }

@@ -21,8 +21,8 @@ use super::peers::ServerId;
 use super::{Consensus, Types};
 use crate::catalog::{self, CatalogCommand, Catalogs, CommandLog, OrderChange};
 
-/// Timeout for confirming the leadership once. A request waits for at most two confirmations, and its client times out
-/// after 3 s.
+/// Timeout for one attempt to confirm the leadership. A request may wait for a running attempt and then for its own.
+/// Both must end before its client times out, after 3 s.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(1_400);
 const CONFIRM_BACKOFF: Duration = Duration::from_millis(100);
 
@@ -151,7 +151,7 @@ impl Consensus {
 
     async fn confirm_leadership_and_apply_log(&self) -> Result<(), Refusal> {
         let raft = self.started_raft()?;
-        // Retry, because a follower that is busy with an fsync misses a heartbeat.
+        // Retry, because a follower that is busy with an fsync may not answer the leader's heartbeat in time.
         while raft.ensure_linearizable().await.is_err() {
             if !self.leads() {
                 return Err(self.no_leader_refusal());

@@ -17,8 +17,8 @@ const HANDOVER_TIMEOUT_MS: i64 = 10_000;
 
 impl Brokers {
     /// Returns the commands that the Raft leader should propose now, given the committed state `sets` and the latest
-    /// heartbeats. Each set gets one kind of command at a time. New members come first, then a proposed in-sync set,
-    /// then a new master.
+    /// heartbeats. Each call returns only one kind of command for a set. New or changed members come first, then a
+    /// proposed in-sync set, then a new master.
     ///
     /// `listening_since` is when this name server began to receive heartbeats. With `unclean`, a broker outside the
     /// in-sync set may be elected if no other can.
@@ -64,9 +64,10 @@ impl Brokers {
                              messages"
                         );
                     } else if in_sync.len() < brokers[&master].health.min_in_sync() {
-                        // The new master acknowledges nothing until another member joins it. The missing members
-                        // therefore still have every acknowledged message. Keep them in sync, so that they can be
-                        // elected if the new master is lost too.
+                        // Fewer members are in sync than the new master requires, so it acknowledges nothing until
+                        // another member joins it. The other members of the old in-sync set therefore still have every
+                        // acknowledged message. Keep them in the in-sync set, so that they can be elected if the new
+                        // master is lost too.
                         in_sync.extend(&set.in_sync);
                     }
                     let epoch = next_epoch(set, &heartbeats, may_lose_messages && unclean);
@@ -119,9 +120,10 @@ impl Brokers {
         }
     }
 
-    /// `decide` makes the regular election, which waits for timeouts. An early election is possible in two cases: the
-    /// master is already suspected or unhealthy, or all members of a new set have reported. No early election is held
-    /// if an administrator has named a master, because only `decide` honours that choice.
+    /// Decides whether the set gets a new master, and which. The regular election, in `decide`, waits for timeouts. An
+    /// early election is possible in two cases: the master is already suspected or unhealthy, or all members of a new
+    /// set have reported. No early election is held if an administrator has named a master, because only `decide`
+    /// honours that choice.
     fn decide_master(
         &self,
         name: &str,
@@ -206,8 +208,8 @@ pub(super) enum NotRemoved {
 
 impl Brokers {
     /// Handles an administrator's request for another master. Normally returns `None`, and the election follows later,
-    /// once the current master has handed over or is lost. Returns a command to commit at once if the request names a
-    /// broker, and either has `force` or the set has never had a master.
+    /// once the current master has handed over or is lost. A command to commit at once is returned in two cases: the
+    /// request names a broker and has `force`, or it names a broker for a set that has never had a master.
     pub(super) fn request_election(
         &mut self,
         sets: &Sets,
@@ -361,9 +363,9 @@ fn next_epoch(set: &BrokerSet, heartbeats: &BTreeMap<i64, &Heartbeat>, accepts_l
 }
 
 impl Broker {
-    /// The change that adds or updates this broker as a member, if needed. The broker may have a member's id but a
-    /// different store. It then replaces that member only if `is_warmed_up`, which means that the member has had time
-    /// to send a heartbeat.
+    /// The change that adds or updates this broker as a member, if needed. If the set has a member with the same id but
+    /// another store, this broker replaces that member only if `is_warmed_up`. By then the old member has had time to
+    /// send a heartbeat, if it is still running.
     fn membership_change(&self, id: i64, set: &BrokerSet, is_warmed_up: bool) -> Option<Change> {
         let known = set.members.get(&id);
         if known == Some(&self.member)
@@ -376,9 +378,9 @@ impl Broker {
     }
 
     /// The change to the in-sync set that this broker proposes. The broker must be the current master, and its proposal
-    /// must be based on the current version. Non-members are dropped from the proposal. If the rest equals the current
-    /// in-sync set, the change is still made: the master proposes only once for each version, and waits for the version
-    /// to advance.
+    /// must be based on the current version. Non-members are dropped from the proposal. Even if that leaves the in-sync
+    /// set as it is, the change is made, because the master proposes only once for each version, and waits for the
+    /// version to advance.
     fn in_sync_change(&self, id: i64, set: &BrokerSet) -> Option<Change> {
         let (version, proposed) = self.proposal.as_ref()?;
         let member = set.members.get(&id);

@@ -14,8 +14,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::state::BrokerSet;
 
-/// A broker that was silent for longer counts as lost, ms (`controllerHeartBeatTimeoutMills` of RocketMQ 5.x is twice
-/// that).
+/// A broker counts as lost once it has been silent for longer than this. RocketMQ 5.x waits twice as long
+/// (`controllerHeartBeatTimeoutMills`).
 pub(crate) const HEARTBEAT_TIMEOUT_MS: i64 = 5_000;
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,8 +1,8 @@
 //! Stops a name server whose Raft log belongs to a different group than its peers' logs, to prevent a split brain.
 //!
 //! A name server that was once started alone has formed a Raft group of its own. If it is later configured with peers
-//! that already have a group, both groups would elect broker masters. In its own log, this mistake looks the same as a
-//! legitimate expansion from one name server to three. There are two defences:
+//! that already have a group, both groups would elect broker masters. From its own log alone, the name server cannot
+//! tell this mistake from a legitimate expansion from one name server to three. There are two defences:
 //!
 //! - The name server asks its peers for their groups, and stops if one of those groups takes precedence
 //!   (`wait_until_superseded`).
@@ -29,7 +29,8 @@ impl Consensus {
         (1..=all / 2).contains(&self.voter_count())
     }
 
-    /// 0 until the group has formed, a moment after Raft has started.
+    /// The number of voters in this name server's Raft group. It is 0 until the group forms, a moment after Raft has
+    /// started.
     pub(super) fn voter_count(&self) -> usize {
         self.raft.get().map_or(0, |raft| {
             let membership = raft.metrics().borrow().membership_config.clone();

@@ -32,10 +32,10 @@ const SLOW_FACTOR: i64 = 5;
 const MAX_DOUBLINGS: u32 = 4;
 /// The count of relapses is reset once a member has been healthy for this long.
 const RELAPSE_MS: i64 = 600_000;
-/// A disk that has stalled for this long may be about to hang.
+/// A disk *stalls* if a write or sync waits for longer than this. The disk may be about to hang.
 const STALL_MS: i64 = 1_000;
-/// For this long after such a stall, a member may not replace an unhealthy master. If the two use the same volume, the
-/// master's disk is about to recover too, and a failover would gain nothing.
+/// For this long after such a stall, a member may not replace an unhealthy master. If the member and the master share a
+/// volume, the master's disk is about to recover too, and a failover would gain nothing.
 const AFTER_STALL_MS: i64 = 2_000;
 /// How long a master may be *isolated*: cut off from its slaves although they reach this name server.
 const MAX_ISOLATION_MS: i64 = 3_000;
@@ -127,8 +127,8 @@ impl MemberHealth {
             let is_much_faster = |other: &&SyncTimes| is_much_slower(times, **other);
             others.iter().filter(is_much_faster).count()
         });
-        // A member becomes slow if two others are much faster, and stays slow while at least one is. Otherwise a slow
-        // member would become healthy when a fast one stops.
+        // A member becomes slow if two others are much faster, and stays slow while at least one is. If it took two to
+        // stay slow, a slow member would count as healthy as soon as one of the fast members stopped.
         if faster_members >= 2 || faster_members == 1 && self.is_slow(now) {
             let relapses = match self.slowness {
                 Some(last) if now < last.until_ms => last.relapses,

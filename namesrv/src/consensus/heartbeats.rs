@@ -21,7 +21,7 @@ use super::suspicion::{FailoverWatch, MAX_HEARTBEAT_GAP_MS};
 #[derive(Debug)]
 pub struct Brokers {
     pub(super) heartbeat_timeout_ms: i64,
-    /// How many members each new set has, if that is known.
+    /// How many members a new set is expected to have, if that is known.
     pub(super) set_size: Option<usize>,
     pub(super) last_report_ms: i64,
     /// Since when this name server has been receiving heartbeats without a long gap.
@@ -55,7 +55,7 @@ pub(super) struct Broker {
     pub(super) member: Member,
     /// A master's proposal for the in-sync set: `(version of the set to replace, broker ids)`.
     pub(super) proposal: Option<(i64, BTreeSet<i64>)>,
-    /// Set once a second store has been refused under this broker's id and address.
+    /// Set once this name server has refused a heartbeat that has this broker's id and address, but another store.
     duplicate: Option<DuplicateStore>,
 }
 
@@ -229,11 +229,12 @@ impl Brokers {
             .get(&id)
             .is_some_and(|member| member.store != report.store_id);
         // A master's store may have been rolled back, for example to a disk snapshot from before its election. The
-        // broker would then lead the same epoch again with an old log, so it must wait for the next election.
+        // broker must then wait for the next election, or it would lead the same epoch again with an old log.
         //
-        // The report of such a broker lacks the current epoch. So does the report of a broker that has only just been
-        // elected. `has_lost_role` tells the two apart, because the recorded heartbeat keeps the highest epoch of all
-        // earlier reports. Only the rolled-back broker has once known this epoch and has no role now.
+        // Such a broker reports that it has never seen the current epoch, but so does a broker that has only just been
+        // elected. The recorded heartbeat tells the two apart, because it keeps the highest epoch of all earlier
+        // reports. `has_lost_role` holds only for the rolled-back broker, which has reported this epoch before and has
+        // no role now.
         let sender = self
             .sets
             .get(report.broker_name)
@@ -280,8 +281,8 @@ impl Brokers {
         })
     }
 
-    /// Records that the sender of `report` cannot write. Returns whether it is the master of `set` and another broker
-    /// can replace it.
+    /// Records that the sender of `report` cannot write. Returns `true` if the sender is the master of `set` and
+    /// another broker can replace it.
     pub(super) fn record_write_failure(
         &mut self,
         report: &ReportMemberRequest<'_>,

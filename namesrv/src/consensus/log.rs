@@ -37,7 +37,7 @@ const HEADER_LEN: usize = 20;
 /// Added to the compaction threshold, so that a small file is never compacted. Low in tests, to compact often.
 const COMPACTION_SLACK_BYTES: u64 = if cfg!(test) { 4 << 10 } else { 1 << 20 };
 
-/// A record may contain a catalog, and therefore passwords.
+/// One record of the file. It may contain a catalog, and therefore passwords.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum Record {
     /// The first record: the Raft id and identity of the server that owns the log.
@@ -303,8 +303,8 @@ impl Log {
         })
     }
 
-    /// Replaces the file with an empty log, which the next start will use under the new `raft_id`. All later writes to
-    /// this `Log` fail.
+    /// Replaces the file with an empty log that belongs to `raft_id`. The name server uses that id from its next start
+    /// on. All later writes to this `Log` fail.
     pub(super) fn reset_for_new_raft_id(&self, raft_id: u64) -> io::Result<()> {
         let mut writer = self.writer.lock();
         writer.replace(&[Record::Owner(raft_id, ServerIdentity::new())])?;

@@ -11,6 +11,6 @@ use super::disk::Folder;
 pub struct Machine {
     /// Reaches the other name servers.
     pub client: Client,
-    /// Stands in for the folder in `controllerStorePath`.
+    /// If set, the Raft log is kept here instead of in `controllerStorePath`.
     pub folder: Option<Arc<dyn Folder>>,
 }

@@ -42,7 +42,8 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 type Metrics = RaftMetrics<u64, ServerIdentity>;
 
-/// Logs a new error only once it has lasted two rounds, because the cause may be a peer that starts a moment later.
+/// Logs a membership problem once, and only after it has lasted two rounds, because the cause may be a peer that starts
+/// a moment later.
 #[derive(Default)]
 struct ProblemLogger {
     last: Option<String>,
@@ -91,7 +92,7 @@ impl Consensus {
         self.membership_problem.lock().clone()
     }
 
-    /// Returns the reason if Raft stops.
+    /// Starts Raft and runs this member's loops. Returns only if Raft fails to start or stops, and gives the reason.
     async fn run_raft(&self) -> String {
         let mut logger = ProblemLogger::default();
         while let Err(problem) = self.check_id_is_unique().await {
@@ -199,7 +200,7 @@ impl Consensus {
         }
     }
 
-    /// An error says why the membership cannot match the peer list.
+    /// Takes the next step towards a group whose members match the peer list. An error says what prevents that.
     async fn reconcile_membership(
         &self,
         raft: &Raft<Types>,
@@ -328,13 +329,13 @@ impl Consensus {
         hellos: &BTreeMap<ServerId, Hello>,
     ) -> Result<(), String> {
         let servers = members_in(hellos);
-        // Some peer is a new incarnation, which all peers must be able to address.
+        // If any peer is a new incarnation, every peer must run a release that can address incarnations.
         if hellos.iter().any(|(id, hello)| hello.member(*id) != id.0) {
             check_peers_support_incarnations(hellos)?;
         }
         let members = metrics.membership_config.membership();
-        // If the log has a catalog, every member must support catalogs. Pause catalog changes, so that the first one
-        // cannot be created between this check and adding the members.
+        // If the log has a catalog, every member must support catalogs. Pause catalog changes, so that the first
+        // catalog cannot be created between this check and adding the members.
         let catalog_pause_guard = self.catalog_server.pause_changes().await;
         if self.log.read(Content::has_catalog) {
             for (id, hello) in hellos {
@@ -420,7 +421,8 @@ impl Consensus {
         })
     }
 
-    /// The 0 is `listening_since`: this name server has listened to heartbeats since its start.
+    /// The commands that the brokers' heartbeats call for. `news` gets 0 as `listening_since`, because this name server
+    /// has listened to heartbeats since its start.
     fn pending_commands(&self) -> Vec<Command> {
         let (now_ms, mut brokers) = (self.now_ms(), self.brokers.lock());
         self.state_machine

@@ -1,8 +1,8 @@
 //! The Raft group of name servers (`enableControllerInNamesrv`). Brokers with `enableControllerMode` send heartbeats to
 //! all name servers, and the leader elects a new master when a master is lost. The group also replicates the catalogs.
 //!
-//! Nothing outside of this folder knows openraft. For elections, read [`state`], `heartbeats`, `commands` and `decide`,
-//! in that order.
+//! Only this folder uses the Raft library, openraft. For elections, read [`state`], `heartbeats`, `commands` and
+//! `decide`, in that order.
 //!
 //! Terms about name servers:
 //! - A *slot* (`ServerId`) is a name in the list of peers, such as `n0`. The first member in a slot has the slot's

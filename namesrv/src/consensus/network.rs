@@ -1,7 +1,7 @@
 //! The Raft transport between name servers (request `AGREE`), and the hello.
 //!
-//! Each Raft message carries the store id of its intended recipient. A name server therefore refuses the message if it
-//! belongs to another group, or has lost its log.
+//! Each Raft message carries the store id of its intended recipient. A recipient that belongs to another group, or has
+//! lost its log, has a different store id and refuses the message.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -168,7 +168,8 @@ pub(super) enum PeerCallError {
 pub(super) struct Network {
     client: Client,
     peers: Arc<Peers>,
-    /// The members that did not answer last time. Only changes of this set are logged.
+    /// The members that did not answer last time. A failure is logged only when a member stops answering, not at every
+    /// retry.
     unresponsive: Arc<Mutex<BTreeSet<u64>>>,
 }
 

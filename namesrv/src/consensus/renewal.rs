@@ -65,8 +65,9 @@ impl Consensus {
             .then_some(RejoinReason::Replaced)
     }
 
-    /// Whether the log has lost entries. The leader that sent `append` reports that this member has acknowledged up to
-    /// `acknowledged_index`. A shorter log is legitimate only if a later leader has truncated it.
+    /// Whether this member's log has lost entries. The leader that sent `append` reports that this member has
+    /// acknowledged the entries up to `acknowledged_index`. If the log is shorter now, it has lost entries, unless a
+    /// later leader has truncated it.
     pub(super) fn has_lost_entries(
         &self,
         append: &AppendEntriesRequest<Types>,

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-/// Maximum number of brokers in all sets. Together with [`MAX_TEXT`], it makes the whole state fit into a frame.
+/// Maximum number of brokers in all sets. This limit and [`MAX_TEXT`] ensure that the whole state fits into one network
+/// frame.
 pub const MAX_MEMBERS: usize = 4096;
 /// Maximum length of a name or an address, bytes.
 pub const MAX_TEXT: usize = 255;
@@ -45,8 +46,8 @@ const REMOVED: &str = "removed";
 
 impl Member {
     /// The tombstone of a removed member. Removal is not a [`Change`] of its own, because name servers of earlier
-    /// releases could not decode a new kind of change. They take the tombstone for a broker with a new store, and so
-    /// reach the same state.
+    /// releases could not decode a new kind of change. They treat the tombstone as a broker with a new store, and so
+    /// reach the same state as newer releases.
     pub(super) fn removed() -> Self {
         Self {
             store: REMOVED.to_owned(),

@@ -34,9 +34,9 @@ pub(super) struct Storage {
     /// Whether a purge waits for the snapshot that replaces its entries. openraft's test suite purges without a
     /// snapshot.
     pub(super) awaits_snapshots: bool,
-    /// This member's Raft id, if it has peers. openraft lets a leader resume its term after a restart. If the leader's
-    /// disk was restored meanwhile, it would write new entries under ids that its peers have committed. So the storage
-    /// reports this member as a mere candidate, which has to win another term.
+    /// This member's Raft id, if it has peers. openraft lets a leader resume its term after a restart. If its disk was
+    /// restored from an older copy meanwhile, the leader would reuse the ids of entries that its peers have already
+    /// committed. So the storage reports this member as a mere candidate, which has to win another term.
     pub(super) forgets_victory_of: Option<u64>,
 }
 

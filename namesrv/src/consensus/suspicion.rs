@@ -73,9 +73,9 @@ impl Brokers {
 
     /// Whether a broker has been silent or disconnected for too long.
     ///
-    /// If this name server is itself stalled or cut off, all brokers seem silent. So silence counts only while
-    /// heartbeats of other brokers arrive: from `awake_since_ms`, the end of the last gap longer than
-    /// `MAX_HEARTBEAT_GAP_MS`, to `last_report_ms`, the latest heartbeat of any broker.
+    /// If this name server is itself stalled or cut off, all brokers seem silent. So a broker's silence counts only
+    /// while heartbeats of other brokers arrive. That period begins at `awake_since_ms`, when the last gap longer than
+    /// `MAX_HEARTBEAT_GAP_MS` ended. It ends at `last_report_ms`, the latest heartbeat of any broker.
     pub(super) fn is_suspected(&self, broker: &Broker) -> bool {
         let passed_since = |then: i64| self.last_report_ms - then.max(self.awake_since_ms);
         broker.failover_watch.is_some_and(|watch| {

@@ -92,15 +92,15 @@ pub(crate) fn settings(config: &NamesrvConfig) -> AclSettings {
 /// Watches the catalogs, and makes their users of type `Super` admin accounts of this name server, so that an operator
 /// has one password for brokers and name servers.
 pub(crate) async fn follow_administrators(state: Arc<State>) {
-    // There is nothing to do without access control or catalogs. With `has_broker_users` there is nothing to do either:
-    // this name server then reads the user file of a broker in its process, which already has these users.
+    // There is nothing to do without access control or catalogs. Nor is there with `has_broker_users`: this name server
+    // then reads the user file of a broker in its process, and that file already has these users.
     let (Some(access), Some(consensus), false) =
         (&state.access, &state.consensus, state.has_broker_users)
     else {
         return;
     };
     // A catalog user must not override the account with which name servers sign their requests to each other. Otherwise
-    // a name server whose catalog lags could be locked out by the others.
+    // name servers with different revisions of the catalog could disagree about that account, and lock each other out.
     let own_account = state.config.get().access_key.clone();
     let mut catalogs = consensus.catalogs().subscribe();
     let mut applied_revisions = Vec::new();

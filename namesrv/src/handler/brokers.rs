@@ -120,7 +120,8 @@ impl State {
         Ok(())
     }
 
-    /// If the sender is a master, returns the address of a different, still registered master of its set.
+    /// The address of the master that the sender replaces. `None` unless the sender registers as master while another
+    /// master of its set is still registered.
     fn displaced_master(
         &self,
         header: &RegisterBrokerRequest<'_>,
