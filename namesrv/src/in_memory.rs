@@ -17,7 +17,7 @@ use crate::handler::{Handler, State};
 use crate::internal::Embedding;
 use crate::{NamesrvConfig, StartError};
 
-/// A member of a Raft group. It runs until its runtime is dropped.
+/// A simulated name server in a Raft group. It runs until its tokio runtime is dropped.
 #[derive(Clone)]
 pub struct InMemory {
     state: Arc<State>,
@@ -52,7 +52,7 @@ impl InMemory {
         serve_in_memory(Arc::new(Handler(self.state.clone())), id, pipe)
     }
 
-    /// Why it has left its group, if it has.
+    /// Why this name server has left the Raft group, if it has.
     #[must_use]
     pub fn ending(&self) -> Option<Ending> {
         self.consensus.ending()
@@ -70,7 +70,7 @@ impl InMemory {
         self.consensus.leads()
     }
 
-    /// The broker sets according to its applied log entries.
+    /// The state of the elected broker sets, according to the Raft entries that this name server has applied.
     #[must_use]
     pub fn applied_sets(&self) -> Sets {
         self.consensus.applied_sets()

@@ -28,8 +28,8 @@ pub struct Embedding {
     pub users: Option<UserSettings>,
     /// Set if the name server runs inside `minimq node`.
     pub node: Option<InNode>,
-    /// Describes that `minimq node` process and its peers, so that tools can tell the operator which peers do not
-    /// answer.
+    /// Describes the enclosing `minimq node` process and its peers, so that tools can tell the operator which peers do
+    /// not answer.
     pub deployment: Option<Deployment>,
 }
 

@@ -154,8 +154,8 @@ impl KvConfig {
         }
     }
 
-    /// Applies `change` to a copy of the table, writes it to the file, and then publishes it. A change that does not
-    /// grow the table is allowed even above the size limit.
+    /// Applies `change` to a copy of the table, writes the copy to the file, and then shows it to readers. A change
+    /// that does not grow the table is allowed even above the size limit.
     fn change(&self, change: impl FnOnce(&mut Table)) -> Result<(), KvError> {
         let _one_at_a_time = self.write_lock.lock();
         let mut table = (**self.table.load()).clone();

@@ -206,7 +206,7 @@ impl Running {
     }
 
     /// Whether this name server's routes include the master of `set`, and the set's queues of `topic` if one is given.
-    /// An inactive set need not have the topic.
+    /// For an inactive set, the master alone is enough.
     #[doc(hidden)]
     pub fn routes_to(&self, cluster: &str, set: &str, topic: Option<&str>) -> bool {
         let view = &self.state.view;

@@ -1,6 +1,6 @@
 //! HMAC signatures for access control (`AclUtils` of RocketMQ 4.9.8). Clients sign requests, and servers verify them.
-//! The same secret also verifies the date signature of gRPC clients, and makes the *proofs* with which brokers
-//! authenticate to each other.
+//! An account's secret has two more uses. With it, gRPC clients sign the current date instead of the request, and
+//! brokers make the *proofs* with which they authenticate to each other.
 //!
 //! A request's signature covers the values of its ext fields except `Signature`, sorted by name, and then its body. It
 //! does not cover the fixed header fields `code`, `opaque`, `flag` and `remark`.
@@ -121,7 +121,8 @@ impl SigningKey {
     /// Whether `signature` is the hex HMAC of `date`, which is how a gRPC SDK signs. Compares in constant time.
     ///
     /// `date` must look like a date, because requests are signed with the same HMAC. Otherwise an attacker could
-    /// present the signed bytes of any captured request as the "date", and use its signature as a permanent credential.
+    /// present the signed bytes of any captured request as the "date", and use that request's signature as a permanent
+    /// credential.
     #[must_use]
     pub fn verify_date(&self, date: &str, signature: &str) -> bool {
         let is_date_char = |byte: u8| byte.is_ascii_digit() || b"TZ:+-. ".contains(&byte);
@@ -180,7 +181,7 @@ pub fn verify<'a>(
     SigningKey::new(secret).verify(fields, body, signature)
 }
 
-/// The signed fields in Java's order. If a name occurs twice, the last value counts.
+/// The signed fields, sorted by name as Java sorts strings. If a name occurs twice, the last value counts.
 fn sorted<'a>(fields: impl IntoIterator<Item = (&'a str, &'a str)>) -> SortedFields<'a> {
     let mut sorted: SortedFields<'a> = fields
         .into_iter()

@@ -1,4 +1,4 @@
-//! Encodes and decodes the body of a batch send: one record for each message, back to back (`MessageDecoder` of
+//! Encodes and decodes the body of a batch send: one *batch record* for each message, back to back (`MessageDecoder` of
 //! RocketMQ 4.9.8). A record has its total size, magic, checksum, flag and body length (4 bytes each), the body, the
 //! length of the properties (2 bytes), and the properties.
 
@@ -22,14 +22,14 @@ pub struct BatchRecord<'a> {
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
-    /// The body ends inside a record.
+    /// The batch ends inside a record.
     #[error(
         "batch record {index} at byte {at} is cut: its {part} needs {need} bytes, {have} are left"
     )]
     Cut {
         /// Number of the record, from 0.
         index: usize,
-        /// Position of the record in the body.
+        /// Position of the record in the batch.
         at: usize,
         /// What was being read.
         part: &'static str,
@@ -42,7 +42,7 @@ pub enum BatchError {
     Negative {
         /// Number of the record, from 0.
         index: usize,
-        /// Position of the record in the body.
+        /// Position of the record in the batch.
         at: usize,
         /// What was being read.
         part: &'static str,

@@ -1,8 +1,8 @@
 //! The JSON bodies of requests and answers, and the configuration files with the same content.
 //!
 //! Each body is declared once with `body!`, which gives each field its JSON name, other accepted names, and its
-//! default. A field gets its default if its JSON member is missing or null. In an `Option`, null is read as `None`
-//! instead.
+//! default. A field gets its default if its JSON member is missing or null. An `Option` field is the exception: there,
+//! null is read as `None`, whatever the default.
 //!
 //! A *flavour* is either standard JSON or the dialect of Java's fastjson, in which numbers and objects can be keys. A
 //! body has the methods `from_json`, `to_json`, `to_json_pretty` (for configuration files) and `to_wire`. In a
@@ -187,7 +187,7 @@ macro_rules! default_value {
 }
 
 /// Declares an enum that is sent by its Java name. It is read from its name (case-insensitively) or from its ordinal.
-/// Body fields wrap it in an `Option`: unknown names and ordinals are read as `None`, or as the field's default.
+/// An unknown name or ordinal is no error: an `Option` field becomes `None`, and any other field gets its default.
 macro_rules! wire_enum {
     (
         $(#[$attribute:meta])*

@@ -2,8 +2,8 @@
 
 use crate::internal::request_traits::Trait::{self, *};
 
-/// Declares a module of codes from rows of `NAME = number, "doc";`. A request row also lists the request's `Trait`s
-/// in brackets.
+/// Declares a module of codes from rows of `NAME = number, "doc";`. A request's row also lists its `Trait`s in
+/// brackets. These say how servers and tools treat the request (see `internal/request_traits.rs`).
 macro_rules! codes {
     ($(#[$attribute:meta])* request { $($name:ident = $code:literal, [$($trait:ident),*], $doc:literal;)* }) => {
         codes! { $(#[$attribute])* request { $($name = $code, $doc;)* } }
@@ -34,7 +34,7 @@ macro_rules! codes {
 
 codes! {
     /// Request codes. Each description starts with the receiver: B (broker), N (name server), F (filter server) or C
-    /// (client). The rest says what the receiver does or returns. A bare number is another request code.
+    /// (client). The rest says what the receiver does or returns. A bare number is another request's code.
     ///
     /// "Our own" marks a request that only mini-MQ has. "5.x" marks one that RocketMQ 5.x has added.
     request {

@@ -69,8 +69,8 @@ impl State {
         Ok(success(request))
     }
 
-    /// For admin tools, the header fields also report this server's health problems, and describe the `minimq node`
-    /// process in which it runs, if any.
+    /// Returns all settings in the body. For admin tools, the header fields also report this server's health problems,
+    /// and describe the `minimq node` process in which it runs, if any.
     pub(super) fn show_config(&self, request: &Command) -> Command {
         let mut answer = success(request).with_body(self.config.export());
         for (name, value) in self.own_problems().to_fields() {

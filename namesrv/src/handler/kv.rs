@@ -1,6 +1,7 @@
 //! Handles the requests about the KV configuration (`KVConfigManager` of RocketMQ 4.9.8).
 //!
-//! The namespace `ORDER_TOPIC_CONFIG` has its own accessors, because its values may be in a catalog.
+//! Requests for the namespace `ORDER_TOPIC_CONFIG` are passed to `order.rs`, because order configurations may be stored
+//! in a catalog.
 
 use minimq_protocol::code::response;
 use minimq_protocol::header::{
@@ -90,7 +91,7 @@ impl State {
         Ok(success(request).with_body(list.to_wire()))
     }
 
-    /// Despite its name, the header field `key` holds the value.
+    /// Despite its name, the header field `key` holds the value to search for.
     pub(super) fn get_kv_by_value(&self, request: &Command) -> HandlerResult {
         let header: GetKVConfigRequest<'_> = request.header()?;
         let keys = self
@@ -100,7 +101,7 @@ impl State {
         Ok(value_answer(request, &keys))
     }
 
-    /// Despite its name, the header field `key` holds the value.
+    /// Despite its name, the header field `key` holds the value whose keys are deleted.
     pub(super) fn delete_kv_by_value(&self, request: &Command) -> HandlerResult {
         let header: DeleteKVConfigRequest<'_> = request.header()?;
         self.kv

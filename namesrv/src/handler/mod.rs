@@ -63,7 +63,7 @@ pub(crate) struct State {
     pub(crate) kv: KvConfig,
     /// The `masterAddress` (a load balancer) of each broker set that has one.
     pub(crate) master_addresses: RwLock<BTreeMap<String, String>>,
-    /// The `remotingAccessAddr` of each set that has one.
+    /// The address at which classic clients reach each set's gateway (`remotingAccessAddr`), if set.
     pub(crate) access_addresses: RwLock<BTreeMap<String, String>>,
     /// The fingerprint that each broker has registered, by broker address.
     pub(crate) fingerprints: RwLock<BTreeMap<String, String>>,
@@ -74,13 +74,14 @@ pub(crate) struct State {
     pub(crate) proxies: Mutex<Proxies>,
     pub(crate) config: Arc<Config<NamesrvConfig>>,
     pub(crate) access: Option<Arc<AccessControl>>,
-    /// Whether `access` includes the users of a broker in the same program.
+    /// Whether `access` also accepts the user accounts of a broker that runs in the same process.
     pub(crate) has_broker_users: bool,
     /// Inside `minimq node`: the problems that keep the node from being ready.
     pub(crate) node_problems: Option<watch::Receiver<ProblemList>>,
     pub(crate) deployment: Option<Deployment>,
     /// `None` without `enableControllerInNamesrv`.
     pub(crate) consensus: Option<Arc<Consensus>>,
+    /// The connections on which brokers have registered, by connection id.
     pub(crate) broker_connections: DashMap<u64, Connection>,
     /// Limits how many connections run postponed requests at the same time.
     pub(crate) running_permits: Semaphore,
@@ -102,7 +103,9 @@ enum LockMode {
 
 /// Why a request cannot be answered with success, or not yet.
 enum Refusal {
+    /// The response code and the remark.
     With(i32, String),
+    /// Another thread holds the registry's lock, so the request is postponed.
     WouldWait,
 }
 
@@ -148,7 +151,8 @@ impl State {
         log_changes(&changes);
     }
 
-    /// Also forgets the sets that have been absent for too long. Waits for the registry's lock.
+    /// Removes silent brokers and closes their connections. Also forgets the sets that have been absent for too long.
+    /// Waits for the registry's lock.
     pub(crate) fn remove_silent_brokers(&self) {
         let kept_ms = self.config.get().absent_broker_keep_time.into();
         self.registry
@@ -181,7 +185,7 @@ impl State {
             && self.is_warming_up()
     }
 
-    /// Whether to close the connection so that the client asks another name server, because this one's route may be
+    /// Whether to close the connection so that the client asks another name server, because the route known here may be
     /// stale. A broker keeps its connection, because closing it would end the broker's registration.
     fn should_disconnect(&self, request: &Command, connection: &Connection) -> bool {
         self.consensus.as_ref().is_some_and(|consensus| {
@@ -291,8 +295,8 @@ impl State {
             request::GET_KV_CONFIG => self.get_kv(request),
             request::DELETE_KV_CONFIG => self.delete_kv(request),
             request::GET_KVLIST_BY_NAMESPACE => self.list_kv(request),
-            // RocketMQ 5.x reuses these two codes for other requests, which have no `namespace` field. The guards
-            // exclude those.
+            // RocketMQ 5.x reuses these two codes for other requests, which have no `namespace` field. `is_by_value` is
+            // false for those, so they are refused as not supported.
             kv::GET_KV_CONFIG_BY_VALUE if kv::is_by_value(request) => self.get_kv_by_value(request),
             kv::DELETE_KV_CONFIG_BY_VALUE if kv::is_by_value(request) => {
                 self.delete_kv_by_value(request)
@@ -318,8 +322,9 @@ impl State {
 }
 
 impl State {
-    /// Waits for the permits to run postponed requests. Returns `None` at once if too many connections wait already. A
-    /// waiting connection is not read, so its requests use memory, and a disconnect goes unnoticed.
+    /// Waits for the permits to run postponed requests. Returns `None` at once if too many connections wait already.
+    /// Their number is limited because a waiting connection keeps its requests in memory. It is not read either, so a
+    /// disconnect goes unnoticed.
     async fn acquire_slow_permits(&self) -> Option<[SemaphorePermit<'_>; 2]> {
         let waiting = self.waiting_permits.try_acquire().ok()?;
         // The semaphore is never closed.

@@ -35,8 +35,8 @@ impl State {
         orders
     }
 
-    /// Stores the configuration that an admin tool requests, after correcting it: RocketMQ's tool lists all brokers of
-    /// the cluster, including inactive ones, in arbitrary order.
+    /// Stores the configuration that an admin tool requests. RocketMQ's tool lists all sets of the cluster in arbitrary
+    /// order. So inactive sets are left out, and the old configuration is kept if the request only reorders it.
     pub(super) fn validate_and_store_order(
         &self,
         topic: &str,
@@ -60,8 +60,8 @@ impl State {
             Err(refusal) if self.catalogs().order_of(topic).is_some() => {
                 return Err(Refusal::error(refusal));
             }
-            // The Raft leader may run a release that does not know this request. Store the value locally; it is
-            // migrated later.
+            // The leader may run an older release that cannot put orders into a catalog. Store the value in the local
+            // file, from which `migrate_orders_to_catalog` moves it later.
             Err(_) => false,
         };
         // The local file keeps the value only if no catalog has taken it.

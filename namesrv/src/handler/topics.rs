@@ -18,7 +18,7 @@ impl State {
     /// The encoded route of a topic. The encoding is cached until the route changes, unless it has to be adjusted for
     /// the client.
     pub(super) fn route(&self, request: &Command) -> Result<Bytes, Refusal> {
-        // RocketMQ reports a missing topic name as an unknown topic "null".
+        // As in RocketMQ, a request without a topic name is treated as one for the topic "null".
         let header = request.header().unwrap_or(GetRouteInfoRequest {
             topic: "null",
             accept_standard_json_only: None,
@@ -45,8 +45,8 @@ impl State {
         let body = self.view.route(header.topic).and_then(|route| {
             absent_queues.retain(|queues| route.queue_of(&queues.broker_name).is_none());
             let sets = || route.queues().iter().map(|queue| &queue.broker);
-            // A set may advertise a load balancer in place of its master. Rust clients get the real master anyway: they
-            // follow a failover at once, and the admin tools need the brokers' addresses.
+            // A set may advertise a load balancer in place of its master. Our Rust clients still get the master's own
+            // address, because they follow a failover at once, and the admin tools need the brokers' addresses.
             let needs_load_balancers = request.language != Language::Rust && {
                 let addresses = self.master_addresses.read();
                 sets().any(|set| addresses.contains_key(&**set.name()))

@@ -1,5 +1,5 @@
-//! Remembers the absent sets. Routes drop them at once, but admin tools need them. Without them, a cluster-wide command
-//! would skip a stopped set and report success.
+//! Remembers the absent sets. Such a set leaves the routes at once, but admin tools must still learn of it. Otherwise a
+//! cluster-wide command would skip a stopped set and report success.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 /// (cluster name, broker set name).
 type SetName = (Arc<str>, Arc<str>);
 
-/// Maps each absent set to the time (ms) from which its retention counts. `add` leaves the time `None`, and the next
+/// Maps each absent set to the time (ms) from which it counts as absent. `add` leaves the time `None`, and the next
 /// `expire` call fills it in.
 #[derive(Debug, Default)]
 pub(super) struct AbsentSets(Mutex<BTreeMap<SetName, Option<i64>>>);
@@ -24,7 +24,7 @@ impl AbsentSets {
         }
     }
 
-    /// Starts the retention period of newly added sets, and forgets the sets that have been absent for `retention_ms`.
+    /// Gives newly added sets the time `now_ms`, and forgets the sets that have been absent for `retention_ms`.
     pub(super) fn expire(&self, now_ms: i64, retention_ms: i64) {
         self.0
             .lock()

@@ -1,5 +1,6 @@
-//! Routes hold a reference to the [`Broker`] instead of a copy of its addresses, so a change of addresses rewrites no
-//! route. It only increments the broker's *generation*, which invalidates the cached route answers.
+//! A registered broker set and its addresses. Routes hold a reference to the [`Broker`] instead of a copy of its
+//! addresses, so a change of addresses rewrites no route. It only increments the broker's *generation*, which
+//! invalidates the cached route answers.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -49,7 +49,7 @@ pub struct Rules {
     pub max_name_len: usize,
     /// A broker that is silent for this long is removed, ms.
     pub inactive_ms: i64,
-    /// Whether a changed registration removes the topics that it does not include.
+    /// Whether a registration with a new version also removes the broker's topics that it omits.
     pub mirror_deletions: bool,
 }
 
@@ -71,6 +71,7 @@ impl Default for Rules {
 pub struct Registry {
     view: Arc<View>,
     routes: Routes,
+    /// The registered addresses. An address is *alive* while it is in this map.
     live: HashMap<Arc<str>, LiveAddress>,
     filter_servers: HashMap<Arc<str>, Arc<[String]>>,
     /// For each connection, the addresses whose last registration came on it.
@@ -110,7 +111,7 @@ impl Registry {
         &self.view
     }
 
-    /// Replaces the rules. They apply to later registrations only.
+    /// Replaces the rules. What is already registered is not checked against the new limits.
     pub fn set_rules(&mut self, rules: Rules) {
         self.rules = rules;
     }
@@ -120,8 +121,8 @@ impl Registry {
         self.live.len()
     }
 
-    /// Returns whether the broker must register again, and the version of the topic table that it registered last. If
-    /// it need not register, the query keeps its registration alive.
+    /// Returns whether the broker must register again, because `version` is not the stored version of its topic table.
+    /// Also returns the stored version. If the two are equal, the query keeps the registration alive.
     pub fn query_data_version(
         &mut self,
         addr: &str,
@@ -145,6 +146,7 @@ impl Registry {
         self.view.directory.store(Arc::new(directory));
     }
 
+    /// Gives `broker` these members, together with the filter servers of their addresses.
     fn publish(&self, broker: &Broker, mut members: Members) {
         members.filter_servers = members
             .addrs
@@ -196,9 +198,9 @@ impl Registry {
         }
     }
 
-    /// Applies `change` to the queues of each topic that `pick` selects. Where `change` returns `None`, the queues are
-    /// removed. Returns the number of selected topics. The topics are collected first, so that readers are not blocked
-    /// meanwhile.
+    /// For each topic that `pick` selects, replaces each broker's queues with the result of `change`, or removes them
+    /// if that is `None`. Returns the number of selected topics. The topics are collected first, so that readers are
+    /// not blocked meanwhile.
     fn change_queues(
         &mut self,
         pick: impl Fn(&str, &Route) -> bool,

@@ -43,7 +43,7 @@ enum Event {
     Scan,
     /// Removes the write permission from a broker's queues.
     Wipe(&'static str),
-    /// Restores the permissions that the broker registered.
+    /// Undoes `Wipe`: restores the permissions that the broker registered.
     Add(&'static str),
     /// Deletes a topic in one cluster, or with `None` in all.
     Delete(&'static str, Option<&'static str>),
@@ -110,7 +110,7 @@ struct Model {
     /// By broker name: the cluster, and the addresses by broker id (0 is the master).
     brokers: BTreeMap<String, (String, BTreeMap<i64, String>)>,
     topics: BTreeMap<String, BTreeMap<String, QueueData>>,
-    /// By topic and broker.
+    /// By topic and broker: the permission as it was registered, before any `Wipe`.
     registered_perms: BTreeMap<(String, String), i32>,
     /// By address: the time of the last update, the data version, and the connection.
     live: BTreeMap<String, (i64, DataVersion, u64)>,
@@ -178,8 +178,8 @@ impl Model {
                 let mut version = version(*number);
                 let known_version = self.live.get(*addr).map(|live| live.1);
                 let has_changed = is_first_registration || known_version != Some(version);
-                // Only a master's topics go into the routes. Without a change, existing entries stay, so that a
-                // repeated registration does not undo a `Wipe`.
+                // Only a master's topics go into the routes. If the version is unchanged, existing entries stay, so
+                // that a repeated registration does not undo a `Wipe`.
                 if *id == 0 {
                     for (name, config) in topics {
                         let queue = QueueData {

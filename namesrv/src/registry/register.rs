@@ -113,8 +113,8 @@ impl Registry {
         self.register_in_cluster(registration, false, now_ms)
     }
 
-    /// Like `register`. With `has_catalog`, a changed registration also removes the topics that it omits. In a cluster
-    /// with a catalog, brokers delete topics without any tool notifying the name servers.
+    /// Like `register`. With `has_catalog`, a registration with a new version also removes the topics that it omits. In
+    /// a cluster with a catalog, brokers delete topics without any tool notifying the name servers.
     pub(crate) fn register_in_cluster(
         &mut self,
         registration: &Registration<'_>,
@@ -131,8 +131,8 @@ impl Registry {
         members
             .addrs
             .retain(|other, member_addr| *other == id || &**member_addr != addr);
-        // Ignore the version stored for this address if nobody has the broker id under which it now registers. A slave
-        // that has become master thus counts as changed even with the same version, and its topics are stored.
+        // If the set has no member with this broker id yet, ignore the version stored for the address. The registration
+        // of a slave that has become master then counts as new even with the same version, so its topics are stored.
         let known_version = self.live.get(addr).map(|live| live.version);
         let known_version = known_version.filter(|_| members.addrs.contains_key(&id));
         let is_new_version = known_version != Some(registration.version);
@@ -210,9 +210,9 @@ impl Registry {
 
     /// Gives a slave its broker id back, if the newly elected master at `master_addr` has displaced it.
     ///
-    /// When another broker of its set is elected, broker 0 registers as a slave under the new master's configured id.
-    /// Broker 0 may learn of the election before the new master does. The new master then registers once more as a
-    /// slave under that same id, and so displaces broker 0.
+    /// When another broker is elected, broker 0 needs a slave's id, so it registers under the new master's configured
+    /// id. The new master may not know of its election yet. It then registers once more under that id, and so displaces
+    /// broker 0.
     pub(crate) fn restore_displaced_slave(&mut self, set: &str, master_addr: &str) {
         let master = self.live.get_mut(master_addr);
         let Some(slave) = master.and_then(|master| master.displaced.take()) else {

@@ -86,6 +86,7 @@ pub struct Route {
 
 #[derive(Debug)]
 struct CachedBody {
+    /// The sum of the brokers' generations when `body` was encoded.
     generation: u64,
     body: Option<Bytes>,
 }
@@ -109,8 +110,8 @@ impl Route {
             .find(|queue| &**queue.broker.name() == broker)
     }
 
-    /// The encoded answer to a route request, without `orderTopicConf`. It is cached until a broker changes. `None` if
-    /// no broker has an address.
+    /// The encoded answer to a route request, without the topic's order configuration. It is cached until a broker
+    /// changes. `None` if no broker has an address.
     pub fn body(&self, flavour: Flavour) -> Option<Bytes> {
         let cache = match flavour {
             Flavour::Standard => &self.standard,

@@ -2,7 +2,7 @@
 //!
 //! A *segment* is an archive object that holds messages of one topic. An *orphan* is an object that the broker does not
 //! use and that may be removed. Only one broker, the *owner*, may write to an archive; another broker *adopts* the
-//! archive to become its owner.
+//! archive to become its owner. Each broker keeps a *list* of the segments that it serves.
 
 use super::body;
 
@@ -31,7 +31,7 @@ body! {
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct TopicRetention: Standard {
-        /// The earliest store time for which the archive serves messages, ms since 1970.
+        /// The store time from which the archive serves the topic's messages, ms since 1970.
         archive_first_ms: Option<i64> = "archiveFirstMillis";
         /// The store time of the newest message in the archive, ms since 1970.
         archive_last_ms: Option<i64> = "archiveLastMillis";
@@ -103,7 +103,7 @@ body! {
         added: i64 = "added";
         /// The number of segments that were in the broker's own list, but are missing from the archive.
         dropped: i64 = "dropped";
-        /// The number of messages that were recorded as lost.
+        /// The number of messages of the missing segments that could not be recovered.
         lost_messages: i64 = "lostMessages";
         /// Topics whose segments were not adopted, because their retention time (`reserve.time`) is too short to need
         /// the archive.
@@ -146,7 +146,8 @@ body! {
     pub struct ArchiveRecovery: Standard {
         /// The topic's current retention time, in hours.
         hours: i64 = "hours";
-        /// The retention time that would recover all remaining expired messages. `None` if none remain.
+        /// The retention time, in hours, that the topic needs for its remaining expired messages to be recovered too.
+        /// `None` if none remain.
         hours_for_all: Option<i64> = "hoursForAll";
         /// The number of recovered messages.
         messages: i64 = "messages";

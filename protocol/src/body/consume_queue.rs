@@ -19,7 +19,7 @@ body! {
         physic_offset: i64 = "physicOffset";
         /// Length of the record, bytes.
         physic_size: i32 = "physicSize";
-        /// Hash of the tags, or the address of the extended entry.
+        /// The hash of the message's tag, or else the position of the extended entry in its file.
         tags_code: i64 = "tagsCode";
     }
 }

@@ -127,7 +127,7 @@ body! {
     #[derive(Eq)]
     #[doc(hidden)]
     pub struct QueryCorrectionOffsetBody: Standard {
-        /// Queue id → offset.
+        /// Queue id → the lowest offset of any group in that queue.
         correction_offsets: BTreeMap<i32, i64> = "correctionOffsets";
     }
 }
@@ -136,7 +136,7 @@ body! {
     /// Statistics over one period.
     #[derive(Copy)]
     pub struct BrokerStatsItem: Fastjson {
-        /// Average per event.
+        /// `sum` divided by the number of events that added to it.
         avgpt: f64 = "avgpt";
         /// Sum over the period.
         sum: i64 = "sum";

@@ -10,6 +10,7 @@ use crate::internal::sql::MismatchReport;
 /// No module can be deployed under this name. An older broker that does not know expressions therefore sees a missing
 /// module, and holds back the group's messages instead of delivering them unfiltered.
 const EXPRESSION_NAME: &str = "(expression)";
+/// The key in `parameters` that holds the expression.
 const EXPRESSION_PARAMETER: &str = "where";
 
 body! {
@@ -39,8 +40,8 @@ body! {
         attached_timestamp: i64 = "attachedTimestamp";
         /// Consumer group.
         group: String = "group";
-        /// SHA-256 of the module, or empty. If set, it must match the broker's module of this name and version, or the
-        /// broker refuses the attachment.
+        /// SHA-256 of the module, or empty. If it is set, the broker refuses the attachment unless its own module of
+        /// this name and version has the same hash.
         hash: String = "hash";
         /// Distinguishes this attachment from earlier ones. Assigned by the broker.
         id: i64 = "id";
@@ -52,7 +53,7 @@ body! {
         parameters: BTreeMap<String, String> = "parameters";
         /// Topic.
         topic: String = "topic";
-        /// The filter's version. The client crate resolves 0 to the newest version.
+        /// The filter's version. If it is 0, the client crate puts in the newest version before it sends the request.
         version: i32 = "version";
     }
 }
@@ -117,7 +118,7 @@ body! {
     pub struct AttachedFilter: Standard {
         /// The attachment.
         attachment: FilterAttachment = "attachment";
-        /// Whether one of the broker's filter servers has yet to compile the module.
+        /// Whether a filter server of this broker has not compiled the module yet.
         compiling: bool = "compiling";
         /// Messages that the filter dropped.
         dropped: i64 = "dropped";

@@ -104,7 +104,8 @@ body! {
     /// Answer to GET_WAITING_MESSAGES (31004).
     #[derive(Eq)]
     pub struct WaitingMessageList: Standard, large {
-        /// The pagination cursor: the `timer_offset` of the last message scanned, if more may follow.
+        /// The `timer_offset` of the last message scanned, if more may follow. The next request continues after that
+        /// message.
         last_offset: Option<i64> = "lastOffset";
         /// The due time of the last message scanned.
         last_timestamp: Option<i64> = "lastTimestamp";

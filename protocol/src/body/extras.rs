@@ -18,7 +18,7 @@ pub trait Fields {
     fn write_fields(&self, object: &mut ObjectWriter<'_>);
 }
 
-/// The settings of 4.x and those that 5.x adds, as one JSON object.
+/// A body of 4.x, `B`, and the fields that were added later, `E`, as one JSON object.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Extended<B, E> {
     /// The settings of 4.x.
@@ -161,7 +161,7 @@ body! {
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct ListedPauses: Fastjson {
-        /// The delays in ms. Default: the 18 delay levels.
+        /// The delays in ms. Default: RocketMQ's 18 delay levels.
         next: Option<Vec<i64>> = "next";
     }
 }

@@ -27,8 +27,8 @@ body! {
         client_version: i64 = "clientVersion";
         /// The group.
         consumer_group: String = "consumerGroup";
-        /// Written only for people who read the file. Programs use [`ConsumerFilterData::is_dead`], and Java ignores
-        /// this field too.
+        /// Whether the filter has no consumers left. Written only for people who read the file: our code uses
+        /// [`ConsumerFilterData::is_dead`], and Java ignores this field too.
         dead: bool = "dead";
         /// When the last consumer left, in ms since 1970; 0 if there are consumers.
         dead_time: i64 = "deadTime";

@@ -49,7 +49,8 @@ body! {
     pub struct SubscriptionData: Fastjson {
         /// Whether a separate filter server does the filtering. `sub_string` is then the filter's class name.
         class_filter_mode: bool = "classFilterMode";
-        /// The Java hash code of each tag, as computed by the client. A receiver should recompute them from the tags.
+        /// The Java hash code of each tag, as computed by the client. A receiver should recompute the codes from
+        /// `tags_set`.
         code_set: Vec<i32> = "codeSet";
         /// `TAG` or `SQL92`.
         expression_type: String = "expressionType", default "TAG".to_owned();

@@ -14,7 +14,8 @@ body! {
         bits: String = "b";
         /// Consumer group.
         group: String = "c";
-        /// The invisibility timeout in ms, copied from the receipt handles.
+        /// How long the messages stay hidden, in ms. Copied from the *receipt handles*, the tokens that come with
+        /// received messages.
         invisible_time: i64 = "it";
         /// The delivery time in ms since 1970, copied from the receipt handles.
         pop_time: i64 = "pt";

@@ -94,8 +94,8 @@ impl RegisterBrokerBody {
         })
     }
 
-    /// Writes the compressed form, at level 9 like Java. It does not contain `topicSysFlag` and `order` of the
-    /// topics. The request's `bodyCrc32` is computed over these bytes.
+    /// Writes the compressed form, at zlib level 9 like Java. This form omits each topic's `topicSysFlag` and `order`.
+    /// The request's `bodyCrc32` is computed over these bytes.
     #[cfg(feature = "zlib")]
     pub fn to_compressed(&self) -> Vec<u8> {
         // Writing to memory cannot fail.
@@ -124,7 +124,7 @@ fn put_block(out: &mut Vec<u8>, block: &[u8]) {
     out.extend_from_slice(block);
 }
 
-/// `name readQueueNums writeQueueNums perm filterType`.
+/// A topic's block in the compressed form: `name readQueueNums writeQueueNums perm filterType`.
 fn topic_text(topic: &TopicConfig) -> String {
     let TopicConfig {
         topic_name,

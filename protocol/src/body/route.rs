@@ -38,8 +38,8 @@ body! {
 body! {
     /// Answer to GET_ROUTEINFO_BY_TOPIC (105).
     ///
-    /// RocketMQ's name server answers old clients in the non-standard dialect of the Java library fastjson, unless the
-    /// request sets `acceptStandardJsonOnly`. That is not needed here, because all clients can read standard JSON.
+    /// All clients can read standard JSON, so `to_wire` writes it. Like RocketMQ, the name server by default still
+    /// answers clients before 4.9.4 in fastjson's dialect, unless the request sets `acceptStandardJsonOnly`.
     #[derive(Eq)]
     pub struct TopicRouteData: Standard {
         /// The brokers that hold the topic.

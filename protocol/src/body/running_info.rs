@@ -66,7 +66,8 @@ body! {
         jstack: Option<String> = "jstack";
         /// Queue → its state in the consumer.
         mq_table: BTreeMap<MessageQueue, ProcessQueueInfo> = "mqTable";
-        /// Settings; the keys are [`ConsumerRunningInfo::CONSUME_TYPE`] and the like.
+        /// The consumer's settings. Their keys are the constants of this type, such as
+        /// [`ConsumerRunningInfo::CONSUME_TYPE`].
         properties: BTreeMap<String, String> = "properties";
         /// Topic → throughput and latency.
         status_table: BTreeMap<String, ConsumeStatus> = "statusTable";
@@ -88,8 +89,8 @@ impl ConsumerRunningInfo {
     pub const CLIENT_VERSION: &'static str = "PROP_CLIENT_VERSION";
     /// Start time, ms since 1970.
     pub const CONSUMER_START_TIMESTAMP: &'static str = "PROP_CONSUMER_START_TIMESTAMP";
-    /// Marks a consumer in receive (POP) mode. Such a consumer does not report its real consume type, because the tools
-    /// of RocketMQ 4.x fail on `CONSUME_POP`.
+    /// This key marks a consumer in receive (POP) mode. Such a consumer does not report its real consume type, because
+    /// the tools of RocketMQ 4.x fail on `CONSUME_POP`.
     #[doc(hidden)]
     pub const RECEIVES: &'static str = "PROP_RECEIVES";
 }

@@ -41,7 +41,7 @@ body! {
     /// One topic at one broker.
     #[derive(Eq)]
     pub struct TopicConfig: Fastjson {
-        /// Messages are ordered across the queues of several brokers.
+        /// Whether this is an ordered topic, whose producers keep each key in a fixed queue.
         order: bool = "order";
         /// Permission bits: 4 read, 2 write, 1 inherit.
         perm: i32 = "perm", default 6;
@@ -69,8 +69,8 @@ impl TopicConfig {
 }
 
 body! {
-    /// All topics of a broker: the answer to `GET_ALL_TOPIC_CONFIG` (21), body of old registrations, and `topics.json`
-    /// (Java's `TopicConfigSerializeWrapper`).
+    /// All topics of a broker: the answer to `GET_ALL_TOPIC_CONFIG` (21), the body of registrations before RocketMQ
+    /// 3.0.11, and the file `topics.json` (Java's `TopicConfigSerializeWrapper`).
     #[derive(Eq)]
     pub struct TopicConfigWrapper: Fastjson, large {
         /// Version of the table.

@@ -10,7 +10,7 @@ use crate::ext_fields::{ExtFields, Span};
 use crate::frame::FrameError;
 use crate::language::Language;
 
-/// Length of all fixed fields.
+/// Length of the shortest header: the fixed fields, and the lengths of the remark and of the ext fields.
 const FIXED_LEN: usize = 21;
 
 /// Reads a header into an empty command. Ignores bytes after the ext fields, because the header length says where the
@@ -73,7 +73,7 @@ pub(crate) fn read(head: Bytes, command: &mut Command) -> Result<(), FrameError>
             });
         }
     }
-    // The spans are ranges of `head`, so the fields must keep these bytes.
+    // The spans are ranges of `head`, so `ext` must keep `head`.
     ext.attach_head(head);
     Ok(())
 }

@@ -1,9 +1,9 @@
 //! Reader of JSON headers (`RemotingSerializable` of RocketMQ 4.9.8). Reads them in one pass directly into a
 //! [`Command`], and accepts everything that Java accepts.
 //!
-//! It accepts more than JSON: member names in any case, with `_`, unquoted or in single quotes; numbers as strings
-//! and strings as numbers; additional commas in objects; the additional escapes of fastjson; invalid UTF-8, which is
-//! replaced.
+//! So it accepts more than standard JSON: member names in any case, with `_`, unquoted or in single quotes; numbers as
+//! strings and strings as numbers; additional commas in objects; the additional escapes of fastjson; invalid UTF-8,
+//! which is replaced.
 //!
 //! Text is returned as a `Span`, a byte range. It points into the header or, if the text had to be unescaped or
 //! repaired, into a side buffer of the command, the *arena*.
@@ -27,8 +27,8 @@ type Result<T> = std::result::Result<T, ParseFailed>;
 
 struct ParseFailed;
 
-/// Maximum nesting of objects and arrays in the value of an unknown member. The value of an ext field may have one more
-/// level.
+/// Maximum nesting of objects and arrays in the value of an unknown member. The value of an ext field may be nested one
+/// level deeper.
 const MAX_DEPTH: u32 = 32;
 
 pub(crate) fn read(head: Bytes, command: &mut Command) -> std::result::Result<(), FrameError> {
@@ -113,7 +113,8 @@ enum Member {
     Other,
 }
 
-/// Compares with the exact names first, then like fastjson: ignores case, `_` and `-`.
+/// Finds the header member with this name. Tries the exact names first, and then ignores case, `_` and `-`, as fastjson
+/// does.
 fn member_of(name: &[u8]) -> Member {
     match name {
         b"code" => Member::Code,
@@ -186,8 +187,9 @@ impl Reader<'_, '_> {
         Ok(())
     }
 
-    /// Reads the value of `extFields`, an object or null. If the member is repeated, the last one counts, because
-    /// `reset` discards the earlier fields. The argument of `reset` says whether the value is an object.
+    /// Reads the value of `extFields`, an object or null. If the header has `extFields` more than once, the last one
+    /// counts, because `reset` discards the earlier fields. The argument of `reset` says whether the value is an
+    /// object.
     fn read_ext_fields(&mut self) -> Result<()> {
         if self.peek() == Some(b'{') {
             self.ext.reset(true);
