@@ -7,10 +7,10 @@ use std::fmt;
 /// An unknown code or name is not an error but [`Language::Unknown`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Language {
-    /// `JAVA`, code 0. Also used if the JSON member is missing, and for [commands of this program](Language::SENT).
+    /// `JAVA`, code 0. Also used if a JSON header has none, and for [commands of this program](Language::SENT).
     #[default]
     Java,
-    /// `CPP`, code 1. These clients need the array form of the body for resetting offsets.
+    /// `CPP`, code 1. A request that resets these clients' offsets must list the offsets in an array.
     Cpp,
     /// `DOTNET`, code 2.
     Dotnet,

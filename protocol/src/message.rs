@@ -113,7 +113,7 @@ impl<B: AsRef<[u8]>> MessageView<B> {
         read_i32(self.bytes(), QUEUE_ID_AT)
     }
 
-    /// The application's flag.
+    /// A number that the producing application may set for its own use.
     #[must_use]
     pub fn flag(&self) -> i32 {
         read_i32(self.bytes(), FLAG_AT)
@@ -193,13 +193,13 @@ impl<B: AsRef<[u8]>> MessageView<B> {
             .unwrap_or_default()
     }
 
-    /// The properties text, without the checksum that the broker has added at its end.
+    /// The properties text, without the seal at its end.
     #[must_use]
     pub fn properties(&self) -> Properties<'_> {
         Properties::from_bytes(checksum::strip_checksum(self.stored_properties()))
     }
 
-    /// The properties text as stored, including the record's checksum at its end.
+    /// The properties text as stored, including the seal at its end.
     #[must_use]
     #[doc(hidden)]
     pub fn stored_properties(&self) -> &[u8] {
@@ -242,7 +242,7 @@ impl<B: AsRef<[u8]>> MessageView<B> {
         body.is_empty() || crate::crc::body_crc(body) == self.body_crc()
     }
 
-    /// All fields except the record's checksum, for writing the record again or with changes.
+    /// All fields except the seal, for writing the record again or with changes.
     #[must_use]
     #[doc(hidden)]
     pub fn fields(&self) -> RecordFields<'_> {

@@ -9,7 +9,7 @@ use sha2::{Digest, Sha256};
 
 pub const RETRY_PREFIX: &str = "%RETRY%";
 pub const DLQ_PREFIX: &str = "%DLQ%";
-/// Prefix of a light message queue (LMQ).
+/// Prefix of a light message queue (LMQ), which points to another topic's messages.
 pub const LMQ_PREFIX: &str = "%LMQ%";
 /// Suffix of a cluster's reply topic, after the cluster name.
 pub const REPLY_TOPIC_POSTFIX: &str = "REPLY_TOPIC";
@@ -86,7 +86,7 @@ pub enum TopicNameError {
     /// Empty or only white space.
     #[error("The specified topic is blank.")]
     Blank,
-    /// A character outside the alphabet.
+    /// A character other than ASCII letters, digits, `%`, `|`, `_` and `-`.
     #[error("The specified topic contains illegal characters, allowing only ^[%|a-zA-Z0-9_-]+$")]
     IllegalCharacters,
     /// More than [`MAX_TOPIC_LEN`] characters.
@@ -100,7 +100,7 @@ pub enum ClientNameError {
     /// The topic is empty or only white space.
     #[error("The specified topic is blank")]
     TopicBlank,
-    /// The topic holds a character outside the alphabet.
+    /// The topic holds a character that names may not have.
     #[error(
         "The specified topic[{topic}] contains illegal characters, allowing only ^[%|a-zA-Z0-9_-]+$"
     )]
@@ -120,7 +120,7 @@ pub enum ClientNameError {
     /// The group is empty or only white space.
     #[error("the specified group is blank")]
     GroupBlank,
-    /// The group holds a character outside the alphabet.
+    /// The group holds a character that names may not have.
     #[error(
         "the specified group[{group}] contains illegal characters, allowing only ^[%|a-zA-Z0-9_-]+$"
     )]
@@ -133,7 +133,7 @@ pub enum ClientNameError {
     GroupTooLong,
 }
 
-/// The broker's check of a topic name. Groups are not checked by the broker.
+/// The broker's check of a topic name.
 pub fn validate_topic(topic: &str) -> Result<(), TopicNameError> {
     if is_blank(topic) {
         Err(TopicNameError::Blank)
@@ -280,7 +280,8 @@ pub fn group_of_dlq_topic(topic: &str) -> Option<&str> {
     topic.strip_prefix(DLQ_PREFIX)
 }
 
-/// Adds a namespace to a topic or group, unless it belongs to the system or already has this namespace.
+/// Adds a namespace to a topic or group, unless it belongs to the system or already has this namespace. `A` in
+/// namespace `N` becomes `N%A`, and `%RETRY%A` becomes `%RETRY%N%A`.
 #[must_use]
 pub fn with_namespace<'a>(resource: &'a str, namespace: &str) -> Cow<'a, str> {
     if namespace.is_empty() || resource.is_empty() || is_system_resource(resource) {

@@ -38,7 +38,7 @@ pub mod name {
     pub const MAX_OFFSET: &str = "MAX_OFFSET";
     /// Legacy routing id.
     pub const BUYER_ID: &str = "BUYER_ID";
-    /// Id of the first delivery of a retried message.
+    /// Offset id of the original message from which a retry was copied.
     pub const ORIGIN_MESSAGE_ID: &str = "ORIGIN_MESSAGE_ID";
     /// Legacy flag of internal tools.
     pub const TRANSFER_FLAG: &str = "TRANSFER_FLAG";
@@ -46,9 +46,9 @@ pub mod name {
     pub const CORRECTION_FLAG: &str = "CORRECTION_FLAG";
     /// Legacy flag of internal tools.
     pub const MQ2_FLAG: &str = "MQ2_FLAG";
-    /// Retry count when a consumer itself sends to a retry topic.
+    /// The retry count, set by a consumer that sends a failed message to the retry topic itself.
     pub const RECONSUME_TIME: &str = "RECONSUME_TIME";
-    /// Retry limit when a consumer itself sends to a retry topic.
+    /// The retry limit, set together with `RECONSUME_TIME`.
     pub const MAX_RECONSUME_TIMES: &str = "MAX_RECONSUME_TIMES";
     /// Region of the broker; also an ext field of send answers.
     pub const MSG_REGION: &str = "MSG_REGION";
@@ -66,11 +66,11 @@ pub mod name {
     pub const CHECK_IMMUNITY_TIME_IN_SECONDS: &str = "CHECK_IMMUNITY_TIME_IN_SECONDS";
     /// Namespace of the client.
     pub const INSTANCE_ID: &str = "INSTANCE_ID";
-    /// Correlation of a request and its reply.
+    /// The id that links a reply message to its request message.
     pub const CORRELATION_ID: &str = "CORRELATION_ID";
-    /// Client id to push the reply to.
+    /// The id of the client to which the broker pushes the reply.
     pub const REPLY_TO_CLIENT: &str = "REPLY_TO_CLIENT";
-    /// Time-out of a request in ms.
+    /// How long the sender of a request message waits for the reply, in ms.
     pub const TTL: &str = "TTL";
     /// When a reply arrived, in ms; added by the requester.
     pub const ARRIVE_TIME: &str = "ARRIVE_TIME";
@@ -329,7 +329,7 @@ pub fn joined_len(first: &[u8], second: &[u8]) -> usize {
     first.len() + usize::from(needs_separator(first, second)) + second.len()
 }
 
-/// Builds a properties text. Like 4.9.1 and later, writes no separator after the last pair.
+/// Builds a properties text. Like RocketMQ 4.9.1 and later, writes no separator after the last pair.
 ///
 /// To avoid allocations, reuse it for the next message after [`clear`](Self::clear).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

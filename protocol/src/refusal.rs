@@ -35,14 +35,14 @@ pub enum RefusalKind {
     StaleRoute,
     /// The message's type differs from the topic's attribute `message.type`.
     WrongMessageType,
-    /// The bodies that a proxy has sent exceed this broker's `maxMessageSize`.
+    /// The message bodies of one send, which a proxy has forwarded, together exceed this broker's `maxMessageSize`.
     BodyTooLarge,
     /// A quota of the topic or the account is used up, and nothing was stored. The remark says how long to wait.
     Quota,
     /// The topic has deduplication (`dedup.window`), and the broker is still reading its recent messages in order to
     /// recognize duplicates. Try the same broker again.
     ReadingLog,
-    /// The account or the signature of a proxy's client is wrong, as opposed to a missing right.
+    /// A proxy's client has given a wrong account or signature. This kind is not used for a missing right.
     Unauthenticated,
     /// The site is closed, because a second site takes over. Connect to that site instead.
     Fenced,

@@ -29,7 +29,7 @@ pub struct TagExpression {
     pub codes: Vec<i32>,
 }
 
-/// The expression contains only separators. The text is RocketMQ's.
+/// The expression contains only separators. The error message is the same as RocketMQ's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("subString split error")]
 pub struct TagExpressionError;

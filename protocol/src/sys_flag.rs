@@ -42,7 +42,7 @@ pub mod message {
         flag & COMPRESSED != 0
     }
 
-    /// `flag` without [`COMPRESSED`]. Like RocketMQ, keeps the bits for the type.
+    /// `flag` without [`COMPRESSED`]. Like RocketMQ, keeps the bits of [`COMPRESSION_MASK`].
     #[must_use]
     pub fn clear_compressed(flag: i32) -> i32 {
         flag & !COMPRESSED
@@ -57,7 +57,7 @@ pub mod pull {
     pub const SUSPEND: i32 = 0x2;
     /// The request contains the subscription.
     pub const SUBSCRIPTION: i32 = 0x4;
-    /// Filter by class. A filter server handles such pulls.
+    /// The pull uses an uploaded filter (RocketMQ's "class filter"). A filter server handles such pulls.
     pub const CLASS_FILTER: i32 = 0x8;
     /// Sent by a lite-pull consumer. Has no effect on 4.x brokers.
     pub const LITE_PULL: i32 = 0x10;

@@ -1,5 +1,5 @@
-//! Determines the machine's time zone. Producers' message ids contain the time since the start of the local month, and
-//! output for people shows local times.
+//! Determines the machine's time zone. It is needed to print local times, and for unique keys, which contain the time
+//! since the start of the local month.
 
 use std::ffi::OsString;
 use std::sync::OnceLock;
@@ -16,7 +16,7 @@ pub fn local() -> TimeZone {
         .clone()
 }
 
-/// Returns a message if `TZ` is set to an unknown zone, so that all times are in UTC.
+/// Returns a warning if `TZ` names an unknown zone. All times are then in UTC.
 pub fn problem() -> Option<String> {
     let name = std::env::var_os("TZ")?;
     detect_zone().is_none().then(|| {

@@ -17,7 +17,8 @@ use crate::message_id::MAX_ID_LEN;
 /// Length of the part after the address: process id, salt, time, counter.
 const TAIL_LEN: usize = 12;
 
-/// If the clock is set back into the previous month by at most this much, keys get the time 0, the start of the month.
+/// If the clock is set back into the previous month by at most this much, keys get the time 0: the start of the month
+/// that had already begun.
 const MAX_BACKWARD_STEP_MS: i64 = 1_000_000;
 
 /// Creates unique keys. A process should have only one.
@@ -39,8 +40,8 @@ struct Month {
 }
 
 impl UniqueKeyGenerator {
-    /// `salt` should differ between processes. `zone` should be the system's, because tools assume it when they read
-    /// the time.
+    /// `salt` should differ between processes. `zone` should be the system's, because tools assume that zone when they
+    /// read a key's time.
     #[must_use]
     pub fn new(ip: IpAddr, pid: u32, salt: u32, zone: TimeZone) -> Self {
         // Start with a month that has already ended, so that the first key computes the real one.
@@ -95,7 +96,8 @@ impl UniqueKeyGenerator {
         hex::write(&key[..address_len + TAIL_LEN], buffer).unwrap_or_default()
     }
 
-    /// The start of the cached month, which is advanced once `now` has passed its end. It never moves back.
+    /// The start of the cached month. If `now` is past that month's end, the month of `now` is cached first. The cache
+    /// never moves back to an earlier month.
     fn month_start(&self, now: i64) -> i64 {
         let month = *self
             .month
@@ -161,8 +163,8 @@ impl UniqueKey {
         })
     }
 
-    /// When the key was created, in ms since 1970. Assumes the month of `now`, or the previous month if that time
-    /// would be in the future.
+    /// When the key was created, in ms since 1970. Assumes that the key is from the month of `now`. If that gives a
+    /// time in the future, assumes the previous month.
     ///
     /// A key does not contain its month, so the result is wrong for a key that is more than a month old.
     #[must_use]

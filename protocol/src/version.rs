@@ -32,6 +32,7 @@ pub const V5_0_0: i32 = 413;
 /// Ordinal of `HIGHER_VERSION`, the last of the list.
 pub const HIGHER_VERSION: i32 = 612;
 
+/// The names of the first ordinals, which follow no pattern.
 const IRREGULAR_NAMES: [&str; 16] = [
     "V3_0_0_SNAPSHOT",
     "V3_0_0_ALPHA1",
@@ -60,7 +61,8 @@ pub fn name(version: i32) -> Cow<'static, str> {
     if let Some(name) = IRREGULAR_NAMES.get(index) {
         return Cow::Borrowed(name);
     }
-    // Each release has two numbers: an even one for its SNAPSHOT, and the following odd one. Round up to the odd one.
+    // Each release has two ordinals: an even one for its SNAPSHOT, and the next, odd one for the release itself. Round
+    // up to the odd one.
     let release = version + (1 - version % 2);
     // The ranges follow the layout of `MQVersion`. From 4.0 on, each minor version has 10 releases, so 20 ordinals.
     let (major, minor, patch) = match release {

@@ -7,8 +7,8 @@ pub const FENCED: &str = "this site is fenced, because another one takes over: c
     `mqadmin cluster fence --undo` opens this one";
 
 /// The field of the answer that has the [`LogRange`]. The answer's body is the compressed list of the store's queues,
-/// as for `BEGIN_BACKUP`. It is sent only if the log's start has moved or a topic was deleted since the standby's last
-/// list.
+/// as for `BEGIN_BACKUP`. That list is sent only if the log's start has moved or a topic was deleted since the
+/// standby's last list.
 pub const RANGE_FIELD: &str = "range";
 
 body! {
@@ -19,7 +19,7 @@ body! {
         deletions: i64 = "deletions";
         /// The log offset at which the standby's copy begins. `None` without a copy.
         first: Option<i64> = "first";
-        /// The [`LogRange::time`] of the newest range that the standby has completely synced to its disk.
+        /// The [`LogRange::time`] of the newest answer whose range of the log is completely on the standby's disk.
         time: Option<i64> = "time";
     }
 }
@@ -34,7 +34,7 @@ body! {
         cluster: String = "cluster";
         /// Changes whenever a topic is deleted.
         deletions: i64 = "deletions";
-        /// The end of the log. It is on disk, and no failover can remove it.
+        /// The end of the log. Everything before it is on disk, and no failover can remove that.
         end: i64 = "end";
         /// The size of each log file.
         file_size: i64 = "fileSize";
@@ -48,7 +48,7 @@ body! {
         set: String = "set";
         /// The master's clock, in ms since 1970. Every message that it had acknowledged by then lies below `end`.
         time: i64 = "time";
-        /// Changes whenever the users do. `None` if the set has none.
+        /// A value that changes whenever the set's users change. `None` if the set has no users.
         users: Option<String> = "users";
     }
 }

@@ -1,7 +1,7 @@
 //! Protocol constants for deployed filters. With the request `JUDGE_MESSAGES`, a broker sends records to a filter
 //! server and gets a verdict, keep or drop, for each.
 //!
-//! The header fields are optional, and older peers ignore them.
+//! The header fields named below are optional, and older peers ignore them.
 
 use crate::MessageView;
 use crate::message::{MAGIC_AT, body_at, body_len_at};
@@ -14,8 +14,8 @@ pub const IGNORES_BODIES: &str = "ignoresBodies";
 
 /// Request field: this is a dry run, which must neither count in the filter's stats nor cause the filter to be paused.
 ///
-/// `GET_DEPLOYED_FILTERS`, which normally lists a broker's filters, also accepts this field. The broker then returns
-/// the verdict on the message record in the request's body.
+/// `GET_DEPLOYED_FILTERS`, which normally lists a broker's filters, also accepts this field. If the field is present,
+/// the broker instead returns the verdict on the message record in the request's body.
 pub const DRY_RUN: &str = "trial";
 
 /// Field of the broker's answer to a dry run: whether the filter keeps the message. Absent if the filter fails.

@@ -17,7 +17,7 @@ pub trait FromValue: Sized {
 pub trait ToJson {
     fn write(&self, writer: &mut Writer);
 
-    /// Whether the value is null, so that an object omits the member.
+    /// Whether the value is null. The writer omits an object's members that are null.
     fn is_null(&self) -> bool {
         false
     }
@@ -136,7 +136,7 @@ impl FromValue for String {
 }
 
 impl<T: FromValue> FromValue for Option<T> {
-    /// Always returns `Some`. Null is `Some(None)`.
+    /// Never returns `Ok(None)`, because an `Option` can represent null: it is read as `Ok(Some(None))`.
     fn from_value(value: &Value<'_>) -> Result<Option<Self>, BodyError> {
         Ok(Some(T::from_value(value)?))
     }
@@ -247,7 +247,7 @@ pub(crate) fn object_key<T: FromValue>(key: &Value<'_>) -> Result<Option<T>, Bod
     }
 }
 
-/// Writes a key that is an object.
+/// Writes an object as a map key: directly in fastjson's dialect, and as a string in standard JSON.
 pub(crate) fn write_object_key<T: ToJson>(key: &T, writer: &mut Writer) {
     match writer.flavour() {
         Flavour::Fastjson => key.write(writer),

@@ -1,8 +1,8 @@
 //! Parses JSON, and everything else that Java's fastjson accepts (`RemotingSerializable` of RocketMQ 4.9.8).
 //!
 //! It accepts more than JSON: keys that are numbers, objects or unquoted names; single quotes; additional commas;
-//! comments; `undefined` and `NaN` as null; suffixes of numbers; the escapes `\x41`, `\'`, `\v` and `\0` to `\7`;
-//! `Set[…]`. Depth and size are limited, so a malicious text cannot exhaust stack or memory.
+//! comments; `undefined` and `NaN` as null; Java's number suffixes, as in `1L`; the escapes `\x41`, `\'`, `\v` and `\0`
+//! to `\7`; `Set[…]`. Depth and size are limited, so a malicious text cannot exhaust stack or memory.
 
 use super::error::{JsonError, Problem};
 use super::reference;
@@ -20,8 +20,8 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// For requests that any client may send. Allows heartbeats with 10,000 subscriptions, and locks on 25,000
-    /// queues.
+    /// For requests that any client may send. Enough for a heartbeat with 10,000 subscriptions, or a request to lock
+    /// 25,000 queues.
     pub const SMALL: Limits = Limits {
         depth: 64,
         nodes: 200_000,
@@ -385,7 +385,7 @@ impl<'a> Reader<'a> {
         Ok(unit)
     }
 
-    /// Reads `uXXXX`, or a surrogate pair of two of them. Half of a pair becomes U+FFFD.
+    /// Reads `uXXXX`, or a surrogate pair of two of them. An unpaired surrogate becomes U+FFFD.
     fn unicode(&mut self) -> Result<char, JsonError> {
         let unit = self.hex(4)?;
         if (0xd800..0xdc00).contains(&unit)

@@ -1,13 +1,14 @@
 //! Replaces `{"$ref":"$.path"}` with the value at that path (`RemotingSerializable` of RocketMQ 4.9.8).
 //!
-//! Java's fastjson writes a reference if an object occurs twice; it always points to the earlier occurrence. A
-//! reference stays an unresolved [`Value::Reference`] if its target does not exist, if copying the target would exceed
-//! the limits, or if it is circular. References to the root (`$`), the parent (`..`) and the object itself (`@`) are
-//! always circular.
+//! If an object occurs twice, Java's fastjson writes the second occurrence as a reference to the first. A reference
+//! stays an unresolved [`Value::Reference`] if its target does not exist, if copying the target would exceed the
+//! limits, or if it is circular. References to the root (`$`), the parent (`..`) and the object itself (`@`) are always
+//! circular.
 
 use super::reader::Limits;
 use super::value::Value;
 
+/// Further references in one text stay unresolved.
 const MAX_REFERENCES: usize = 10_000;
 
 /// Replaces the references in `root`, in the order of the text.
@@ -80,7 +81,8 @@ fn value_at_mut<'v, 'a>(
     Some(value)
 }
 
-/// The depth of `value`. `None` if it contains a reference or the budget is used up.
+/// The depth of `value`, whose nodes are deducted from `budget`. `None` if it contains a reference or the budget is
+/// used up.
 fn measure_depth(value: &Value<'_>, budget: &mut usize) -> Option<usize> {
     *budget = budget.checked_sub(1)?;
     let mut deepest = 0;

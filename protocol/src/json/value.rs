@@ -9,13 +9,13 @@ use std::borrow::Cow;
 pub enum Value<'a> {
     Null,
     Bool(bool),
-    /// A number that fits an `i64`.
+    /// An integer that fits an `i64`.
     Integer(i64),
-    /// Any other number, as it was written.
+    /// Any other number, as its text in valid JSON.
     Decimal(Cow<'a, str>),
     Text(Cow<'a, str>),
     Array(Vec<Value<'a>>),
-    /// An object. Keeps the order of the text, and repeated members. Most keys are texts, but Java also writes
+    /// An object's members in the order of the text, including repeated keys. Most keys are texts, but Java also writes
     /// numbers and objects as keys.
     Object(Vec<(Value<'a>, Value<'a>)>),
     /// A `{"$ref":"path"}` whose target could not be resolved. It is read as null, so that the rest of the document

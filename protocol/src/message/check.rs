@@ -6,12 +6,12 @@ use super::layout::{Layout, MessageError};
 use super::{MessageView, RecordRef};
 use crate::properties::Soundness;
 
-/// Whether [`check`] reads the body.
+/// Whether [`check`] verifies checksums, for which it must read the body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VerifyBody {
     /// Verify the seal, or the body's checksum if there is no seal.
     Crc,
-    /// Verify no checksum, unless the properties look damaged.
+    /// Verify no checksum, except the seal of a record whose topic or properties look damaged.
     Skip,
 }
 
@@ -45,7 +45,7 @@ pub enum Verdict<'a> {
 /// What is wrong in a record with consistent lengths.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Damage {
-    /// The body's checksum or the seal does not match. If the two numbers are equal, only the seal failed: the body is
+    /// The body's checksum or the seal does not match. If `stored` equals `computed`, only the seal failed: the body is
     /// intact, but any other field may be damaged.
     #[error("{}", self.checksum_error_text(*.stored, *.computed))]
     BodyCrc {
@@ -94,7 +94,7 @@ impl Damage {
 }
 
 /// Checks the record at the start of `bytes`. The slice must extend to the end of the readable data, because a record
-/// that runs past it is reported as not a record.
+/// that runs past it is reported as `NotARecord`.
 ///
 /// The caller must check that the physical offset is correct and that queue offsets are consecutive.
 #[must_use]
@@ -126,7 +126,7 @@ pub fn check(bytes: &[u8], verify_body: VerifyBody) -> Verdict<'_> {
             }
             ChecksumStatus::Absent => body_damage(&record).or_else(|| text_damage(&record)),
         },
-        // Suspicious text is not damage if the seal is valid: the producer wrote it that way.
+        // A topic or properties that look damaged are accepted if the seal is valid: the producer wrote them that way.
         VerifyBody::Skip => {
             text_damage(&record).filter(|_| ChecksumStatus::of(&record) != ChecksumStatus::Valid)
         }

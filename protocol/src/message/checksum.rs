@@ -20,17 +20,18 @@ use crate::properties::{MAX_PROPERTIES_LEN, PAIR_SEPARATOR, joined_len, name};
 pub const SEAL_LEN: usize = 20;
 const PREFIX: &[u8] = b"__CRC32#\x01";
 const DIGITS: usize = 10;
-/// Bytes of a seal that are always the same.
+/// How many bytes are the same in every seal: all but the digits.
 const FIXED_LEN: usize = SEAL_LEN - DIGITS;
 
 /// Three separators that precede the seal of a deferred message: a delayed, timed or half message. Property parsers
 /// skip them as empty pairs.
 ///
-/// When mini-MQ up to 0.1.4 delivers or abandons such a message, it copies the properties byte for byte, so the stale
-/// seal would make the copy look damaged. The marker shows that the seal was computed for the deferred original.
+/// When mini-MQ up to 0.1.4 delivers a deferred message or abandons its transaction, it copies the properties byte for
+/// byte, so the stale seal would make the copy look damaged. The marker shows that the seal was computed for the
+/// deferred original.
 ///
-/// Two separators would not be enough. Ordinary records have one, and a single flipped bit could turn the byte before
-/// it into a second one.
+/// Two separators would not be enough. An ordinary record has one before its seal, and a single flipped bit could turn
+/// the preceding byte into a second one.
 const DEFERRED_MARKER: [u8; 3] = [PAIR_SEPARATOR; 3];
 /// Room that a deferred message must have left after its seal. When mini-MQ 0.1.4 moves such a message to the end of
 /// the log, it appends a property. Without room for that property, the stale seal would stay last and look damaged.
@@ -73,8 +74,8 @@ impl ChecksumStatus {
         if *found == expected {
             Self::Valid
         } else if digits(found) == digits(&expected) || fixed_bytes == FIXED_LEN && !is_stale() {
-            // The seal is damaged or wrong. Either its digits are right but a constant byte is not, or it is
-            // well-formed and not stale but has wrong digits.
+            // The record counts as damaged in two cases: the seal has the right digits but a wrong constant byte, or it
+            // is well-formed and not stale but has wrong digits.
             Self::Mismatch
         } else {
             Self::Absent
@@ -118,8 +119,8 @@ fn encode_seal(crc: u32) -> [u8; SEAL_LEN] {
 }
 
 impl RecordFields<'_> {
-    /// How many bytes a seal and its separators add. 0 if they would make the properties too long, or the record longer
-    /// than `max_len`.
+    /// How many bytes a seal and its separators add. Returns 0, for no seal, if they would make the properties too
+    /// long, or the record longer than `max_len`.
     #[must_use]
     pub fn seal_len(&self, max_len: usize) -> usize {
         // Deferred messages get `DEFERRED_MARKER` before the seal. Others get one separator, unless their properties

@@ -16,7 +16,7 @@ pub struct RecordFields<'a> {
     /// Topic, at most 127 bytes.
     pub topic: &'a str,
     pub queue_id: i32,
-    /// The application's flag.
+    /// A number that the producing application may set for its own use.
     pub flag: i32,
     /// Offset in the queue. [`super::patch`] can set it later.
     pub queue_offset: i64,
@@ -26,7 +26,7 @@ pub struct RecordFields<'a> {
     pub sys_flag: i32,
     /// When the producer made it, ms since 1970.
     pub born_timestamp: i64,
-    /// Address of the producer. It is not converted: an IPv4-mapped IPv6 address takes 20 bytes.
+    /// Address of the producer. An IPv4-mapped IPv6 address is not converted to IPv4, so it takes 20 bytes.
     pub born_host: SocketAddr,
     /// Time of storing, ms since 1970. [`super::patch`] can set it later.
     pub store_timestamp: i64,
@@ -36,7 +36,8 @@ pub struct RecordFields<'a> {
     pub reconsume_times: i32,
     /// For commit and rollback records, the commit-log offset of the half message; otherwise 0.
     pub prepared_transaction_offset: i64,
-    /// Checksum of `body`, see [`crate::crc::body_crc`]. The caller computes it before it takes a lock.
+    /// Checksum of `body`, see [`crate::crc::body_crc`]. The caller computes it in advance, so that no lock is held
+    /// meanwhile.
     pub body_crc: i32,
     /// Body as it is to be stored.
     pub body: &'a [u8],
@@ -89,8 +90,8 @@ impl RecordFields<'_> {
     /// The length of the encoded record in bytes.
     #[must_use]
     pub fn encoded_len(&self) -> usize {
-        // `body_at(sys_flag)` is the length of the head. `MIN_RECORD_LEN` includes a head with two IPv4 hosts
-        // (`sys_flag` 0), so replace that length with this record's.
+        // `body_at(sys_flag)` is the length of the head. `MIN_RECORD_LEN` includes the shortest head, `body_at(0)`, so
+        // replace that length with this record's.
         let fixed = MIN_RECORD_LEN - body_at(0) + body_at(self.written_sys_flag());
         fixed
             + self.body.len()

@@ -57,13 +57,13 @@ pub const fn store_host_at(sys_flag: i32) -> usize {
     store_timestamp_at(sys_flag) + 8
 }
 
-/// Position of the reconsume times, i32, in a record with this flag word.
+/// Position of the count of failed deliveries, i32, in a record with this flag word.
 #[must_use]
 pub const fn reconsume_times_at(sys_flag: i32) -> usize {
     store_host_at(sys_flag) + host_len(sys_flag & STORE_HOST_V6 != 0)
 }
 
-/// Position of the prepared-transaction offset, i64, in a record with this flag word.
+/// Position of the half message's log offset, i64, in a record with this flag word.
 #[must_use]
 pub const fn prepared_transaction_offset_at(sys_flag: i32) -> usize {
     reconsume_times_at(sys_flag) + 4

@@ -31,6 +31,7 @@ const MAX_CLIENT_ID_BYTES: usize = 255;
 pub(crate) struct Call {
     pub(crate) context: Arc<Context>,
     pub(crate) session: Arc<Session>,
+    /// Encodes responses, and counts their memory.
     pub(crate) responses: Arc<Responses>,
     pub(crate) deadline: Instant,
     /// The client's slot on its connection. `None` for HTTP. Also `None` in background requests, because they must not
@@ -38,7 +39,7 @@ pub(crate) struct Call {
     pub(crate) slot: Option<Arc<ClientSlot>>,
     pub(crate) namespace: String,
     peer: Arc<str>,
-    /// The value of `x-mq-date-time` and its signature.
+    /// The value of the header `x-mq-date-time`, and the client's signature of that value.
     pub(crate) date_and_signature: Option<(String, String)>,
 }
 
@@ -151,8 +152,8 @@ impl Call {
         address: &Arc<str>,
         request: Command,
     ) -> impl Future<Output = Result<Command>> {
-        // Only a request that needs a permission can admit the client. All requests need one, except the settings query
-        // `DESCRIBE_FOR_SDK` without a topic.
+        // The client is admitted only when a broker allows a request that needs a permission. All requests need one,
+        // except the settings query `DESCRIBE_FOR_SDK` without a topic.
         let needs_permission =
             request.code != request::DESCRIBE_FOR_SDK || request.ext.contains("topic");
         let memory_check = self.context.connector.check_room_for(request.body.len());
@@ -186,9 +187,10 @@ impl Call {
     }
 
     /// Draws conclusions from a broker's answer. A success proves the client's credentials, and admits the client if
-    /// the request needed a permission. The first broker that accepts the credentials is remembered, since other
-    /// brokers may have other accounts. A transient failure marks the broker as suspect, unless a stale route explains
-    /// it.
+    /// the request needed a permission. The slot remembers the first broker that accepts the credentials, since other
+    /// brokers may have other accounts.
+    ///
+    /// A transient failure marks the broker as suspect, unless a stale route explains the failure.
     fn record_result(&self, address: &Arc<str>, needs_permission: bool, result: &Result<Command>) {
         if let Some(slot) = &self.slot {
             match result {
@@ -212,8 +214,8 @@ impl Call {
         }
     }
 
-    /// Sends a one-way request, or drops it if there is no connection to the broker. Dropping is safe for requests
-    /// about undelivered messages, because the broker makes those messages visible again when the connection is lost.
+    /// Sends a one-way request, or drops it if there is no connection to the broker. A request about undelivered
+    /// messages is safe to drop: the broker makes them visible again anyway when the connection is lost.
     pub(crate) fn send_oneway(&self, address: &str, request: Command) {
         if let Some(connection) = self.session.brokers.connection(address) {
             let _ = connection.oneway(self.with_caller(request));

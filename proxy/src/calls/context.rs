@@ -23,10 +23,11 @@ pub(crate) struct Context {
     pub(super) connector: Arc<Connector>,
     pub(crate) body_limit: BodyLimit,
     pub(crate) sessions: Arc<Sessions>,
+    /// The recent refusals of clients' settings, which `QueryRoute` repeats.
     pub(super) refused_starts: RefusedStarts,
     /// Limits the `ReceiveMessage` calls that wait for messages (`grpcMaxWaitingReceives`).
     pub(crate) receive_permits: Arc<Semaphore>,
-    /// Cancelled at shutdown, after the drain period: the port closes, and waiting calls end.
+    /// Cancelled at shutdown, after any drain period. The port then closes, and waiting calls end.
     pub(crate) stopping: CancellationToken,
 }
 

@@ -1,5 +1,6 @@
-//! Handles `QueryRoute` and `QueryAssignment`. Every queue in a response carries the proxy's address as the client
-//! itself has sent it. The proxy therefore works behind port mappings without configuration.
+//! Handles `QueryRoute` and `QueryAssignment`. A request names the address at which the client reaches the proxy, and
+//! the response gives that address for every queue. The proxy therefore works behind port mappings without
+//! configuration.
 
 use crate::calls::call::Call;
 use crate::calls::membership::filter_of;
@@ -66,8 +67,8 @@ fn build_message_queue(
     }
 }
 
-/// An SDK keeps the response for up to 30 s, and rejects its application's calls if the route does not allow them. So
-/// the response must not come from an old cached route.
+/// Updates the cached route before a response is built from it. An SDK keeps the response for up to 30 s, and meanwhile
+/// rejects its application's calls if that route does not allow them.
 async fn refresh_route(call: &Call, topic: &str) {
     if let Some(cached) = call.context.routes.cached(topic) {
         // This fetches the route into the cache. Whether it has changed does not matter here.
@@ -81,7 +82,8 @@ pub(crate) async fn route(call: &Call, request: QueryRouteRequest) -> Result<Que
     refresh_route(call, topic).await;
     // A broker checks the client's rights, and reports which message types the topic accepts.
     let (route, description) = call.refresh_description(topic).await?;
-    // The Java SDK hides why its settings were refused, but shows errors of this call. So repeat that refusal here.
+    // If the proxy has recently refused this client's settings, repeat that refusal here. The Java SDK hides why its
+    // settings were refused, but shows errors of this call.
     call.context
         .refused_starts
         .repeat_refusal(&call.session.member.identity, &request.topic)?;
@@ -105,8 +107,8 @@ pub(crate) async fn route(call: &Call, request: QueryRouteRequest) -> Result<Que
     })
 }
 
-/// Assigns one entry for each readable broker, with queue id -1 (any queue). This also suits a FIFO group, because the
-/// broker itself holds back the later messages of a message group while one is in flight.
+/// Assigns the consumer "any queue" (id -1) of each readable broker. This also suits a FIFO group, because the broker
+/// itself holds back the later messages of a message group while one is in flight.
 pub(crate) async fn assignment(
     call: &Call,
     request: QueryAssignmentRequest,

@@ -93,8 +93,8 @@ pub(crate) async fn handle_call(
             ));
         }
         "ChangeInvisibleDuration" => {
-            // Check for memory before making the change. The response is about as large as the request, since it may
-            // echo the receipt handle.
+            // Check that there is memory for the response before changing the invisible time. The response is about as
+            // large as the request, since it may echo the receipt handle.
             call.responses.check_room_for(bytes.len())?;
             let response = Box::pin(settle::change_invisible_duration(&call, decode(bytes)?)).await;
             return Ok((code_of(&response.status), responses.unary(&response)));

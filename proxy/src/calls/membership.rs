@@ -1,12 +1,12 @@
 //! Registers a gRPC client with the brokers. The proxy records the topics that the client publishes and subscribes to,
 //! reports them in heartbeats, and unregisters the client when it terminates. Any call can trigger the registration,
-//! because the proxy may have restarted since the client began.
+//! because the proxy may have restarted since the client started.
 //!
 //! To *describe* is to send the request `DESCRIBE_FOR_SDK`. A broker then checks the client's rights and returns the
 //! settings of a topic and a group.
 //!
-//! 1. When the client first uses a topic, `ensure_publishing` or `ensure_subscribed` describes it, and records it in
-//!    `session.member.activity`.
+//! 1. When the client first uses a topic, `ensure_publishing` or `ensure_subscribed` describes the topic, and records
+//!    it in `session.member.activity`.
 //! 2. `send_heartbeat` reports that state to the masters of all the client's topics. For each topic, a producer is
 //!    reported as a member of a producer group with the topic's name. Brokers send transaction checks to that group.
 //! 3. `terminate` unregisters the client from its groups, and clears the state.
@@ -83,8 +83,8 @@ impl Call {
         self.with_timeout(self.time_left().min(self.context.timings.short_timeout))
     }
 
-    /// Sends a describe request to these masters in turn, healthy ones first, until one answers. That broker also
-    /// checks the client's rights.
+    /// Sends a describe request to these masters in turn, healthy ones first, until one answers. The answering broker
+    /// also checks the client's rights.
     pub(crate) async fn describe_at(
         &self,
         mut masters: Vec<Arc<str>>,
@@ -122,6 +122,7 @@ impl Call {
         Err(refusal)
     }
 
+    /// Asks all masters for their `maxMessageSize`, which `describe_at` records.
     pub(crate) async fn refresh_body_limit(&self) {
         if !self.context.body_limit.can_grow() {
             return;
@@ -139,8 +140,9 @@ impl Call {
         }
     }
 
-    /// Sends a heartbeat or a pop request. A broker that lacks the group must not create it with default settings. So
-    /// that broker first gets a describe request, which makes it copy the group's settings from the other brokers.
+    /// Sends a heartbeat or a pop request. The first attempt forbids the broker to create the group with default
+    /// settings. If the broker lacks the group, a describe request makes it copy the group's settings from the other
+    /// brokers, and `request` is sent again.
     pub(crate) async fn call_with_group(
         &self,
         address: &Arc<str>,
@@ -191,8 +193,8 @@ impl Call {
         }
     }
 
-    /// Creates a topic in one cluster, at the same time at all its brokers that allow automatic creation. Adding
-    /// brokers later would change which queue a FIFO message group maps to, and so break its order.
+    /// Creates a topic at all brokers of one cluster that allow automatic creation, all at once. Adding brokers later
+    /// would change which queue a FIFO message group maps to, and so break its order.
     async fn create_topic(&self, topic: &str) -> Result<Arc<Route>> {
         let mut query = DescribeForSdkRequest {
             topic: Some(topic),
@@ -383,6 +385,7 @@ impl Call {
         }
     }
 
+    /// The masters of all topics that the client publishes or subscribes to.
     pub(crate) async fn masters(&self) -> BTreeSet<Arc<str>> {
         let topics = {
             let activity = self.session.member.activity.lock();
@@ -468,13 +471,14 @@ fn ignore_unless_unauthorized(result: Result<()>) -> Result<()> {
 }
 
 pub(crate) async fn heartbeat(call: &Call, heartbeat: HeartbeatRequest) -> Result<Outcome> {
-    // A consumer may use other proxies for some of its topics. So also forward the heartbeat to the remaining masters,
-    // which have none of the topics that this proxy knows of.
+    // A consumer may use other proxies for some of its topics. This proxy does not know those topics, so it also sends
+    // a heartbeat to all masters outside the topics that it knows.
     call.broadcast_heartbeat(&heartbeat).await;
     let data = call.heartbeat_data();
     let is_admitted = call.slot.as_ref().is_some_and(|slot| slot.is_admitted());
     if !is_admitted && data.consumer_data_set.is_empty() && data.producer_data_set.is_empty() {
-        // No broker knows this client yet, but one has to check its account.
+        // The client has no topics yet, so `send_heartbeat` would reach no broker. Ask one master anyway, so that the
+        // client's account is checked.
         let routes = &call.context.routes;
         let masters = timeout(
             call.with_short_timeout().time_left(),
@@ -506,8 +510,8 @@ pub(crate) async fn terminate(call: &Call, termination: HeartbeatRequest) -> Res
             .map(|consumer| &*consumer.group_name),
     };
     let request = Command::request_with(request::UNREGISTER_CLIENT, &header);
-    // Forget the client only if a broker has accepted the call, since anybody who knows the client id could send it.
-    // Otherwise the client stays registered until its session ends.
+    // Forget the client only if a broker has accepted the call, since anybody who knows the client id could send it. If
+    // none accepts it, the client stays registered until its session ends.
     if let Err(refusal) = call.call_all(masters.iter(), None, request).await {
         return ignore_unless_unauthorized(Err(refusal)).map(|()| success());
     }

@@ -27,7 +27,7 @@ impl Call {
             .map_err(|reason| Refusal::new(code::ILLEGAL_CONSUMER_GROUP, reason))
     }
 
-    /// The name must be valid both with and without its namespace.
+    /// The name with its namespace, if one applies. It must be valid both with and without the namespace.
     fn full_name<'r>(
         &self,
         resource: &'r Option<Resource>,

@@ -44,10 +44,11 @@ impl Call {
         .await;
     }
 
-    /// Reports a live push consumer to the masters that miss its regular heartbeat.
+    /// Tells the masters that do not get a push consumer's regular heartbeat that the consumer is alive.
     pub(crate) async fn broadcast_heartbeat(&self, heartbeat: &HeartbeatRequest) {
         let member = &self.session.member;
-        // If the client's `Telemetry` stream is at this proxy, its settings have listed all topics.
+        // If the client's `Telemetry` stream is at this proxy, this proxy knows all its topics from its settings, so
+        // the regular heartbeat is enough.
         let knows_all_topics = member.activity.lock().stream.is_some();
         if knows_all_topics
             || heartbeat.client_type == client_type::SIMPLE_CONSUMER
@@ -66,8 +67,8 @@ impl Call {
     }
 
     /// If the client publishes to any topic, sends a heartbeat for it in the background. Every heartbeat tells the
-    /// brokers whether this proxy has the client's stream, so this is called when the stream is set up and when it
-    /// ends.
+    /// brokers whether this proxy has the client's stream, so this method is called when the stream is set up and when
+    /// it ends.
     pub(crate) fn announce_stream(&self) {
         if !self.session.member.activity.lock().published.is_empty() {
             let call = self

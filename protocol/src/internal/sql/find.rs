@@ -7,7 +7,8 @@ use crate::properties::{NAME_SEPARATOR, PAIR_SEPARATOR};
 use memchr::memchr;
 use memchr::memmem::Finder;
 
-/// While a message is evaluated, the values of the first so many properties in `PropertyNames` are cached.
+/// While a message is evaluated, the values that were found are cached, but only for this many properties: the first in
+/// `PropertyNames`.
 const MAX_CACHED: usize = 8;
 
 #[derive(Debug, Clone)]

@@ -58,7 +58,7 @@ const TOO_MANY_WILDCARDS: &str = "a path has more than 8 [*]";
 
 const SYMBOLS: [&str; 11] = ["<>", ">=", "<=", "=", ">", "<", "(", ")", ",", "+", "-"];
 
-/// Syntax from other languages that users often write, each with the correct form for the error message.
+/// Syntax from other languages that users often write, each with the SQL form that the error message suggests instead.
 const FOREIGN_SPELLINGS: [(&str, &str); 8] = [
     ("==", "="),
     ("!=", "<>"),
@@ -178,8 +178,8 @@ impl<'t> Lexer<'t> {
         Ok(pieces.join(&quote.to_string()))
     }
 
-    /// Whether a body path starts here. `$name` is a property, not a path. In a subscription, a lone `$` is a property
-    /// too.
+    /// Whether a body path starts here. `$name` is a property, not a path. A lone `$` is a property in a subscription,
+    /// and the whole body in a where expression.
     fn is_at_path(&self) -> bool {
         self.rest()
             .strip_prefix('$')
@@ -354,7 +354,7 @@ fn number_token(rest: &str, at: usize, dialect: Dialect) -> Result<(Token, usize
         return Ok((Token::Decimal(rest[..end].into()), end));
     }
     if has_point || end > mantissa_end {
-        // Like RocketMQ, refuse a float that is infinite or zero.
+        // Like RocketMQ, refuse a floating-point literal whose value is infinite or zero, even `0.0`.
         let value = number::parse_double(&rest[..end]).filter(|v| v.is_finite() && *v > 0.0);
         return value
             .map(|v| (Token::Double(v), end))

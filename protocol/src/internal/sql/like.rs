@@ -8,7 +8,7 @@ type Positions = u128;
 
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Pattern {
-    /// The positions before each literal character.
+    /// For each literal character, the positions at which the pattern expects it.
     literals: BTreeMap<char, Positions>,
     /// The positions before a `_`.
     any_character: Positions,

@@ -8,7 +8,7 @@ use super::parser::Function;
 use super::paths::{PathId, Paths, Step};
 use super::value::Value;
 
-/// What has the wrong type.
+/// The path or property whose value has the wrong type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Subject {
     Path(PathId),
@@ -60,8 +60,8 @@ pub(super) enum Expected {
     /// A text, as needed by a text search such as `LIKE`.
     Searchable,
     ArgumentOf(Function),
-    /// An object or array, because `whole_path` continues below the value. `next` is the value's path plus the next
-    /// step.
+    /// An object or array, because `whole_path` continues below the value. `next` is the part of `whole_path` that ends
+    /// one step below the value.
     ParentOf {
         next: PathId,
         whole_path: PathId,

@@ -85,8 +85,7 @@ impl Selector {
         self.evaluate(lookup) == Ok(Some(true))
     }
 
-    /// As [`Selector::matches`], for the text of a message's properties. Only searches for properties that the selector
-    /// needs.
+    /// As [`Selector::matches`], for a message's encoded properties. Searches only for those that the selector needs.
     pub fn matches_properties(&self, properties: Properties<'_>) -> bool {
         let found = self.names.lookup_in(properties.as_bytes());
         self.matches(|name| found.get(name))

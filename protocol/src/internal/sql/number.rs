@@ -1,8 +1,8 @@
 //! Parses numbers exactly like Java's `Integer`, `Long` and `Double.valueOf`, so that SQL subscriptions match the same
 //! messages as in RocketMQ.
 
-/// Java also accepts non-ASCII decimal digits. Each script's digits are a block of ten code points. These are the zeros
-/// of those blocks in the basic multilingual plane.
+/// Java also accepts non-ASCII decimal digits. Each script's digits are a block of ten code points. This table has each
+/// block's digit 0, within the basic multilingual plane.
 const UNICODE_ZEROS: [u32; 36] = [
     0x0660, 0x06F0, 0x07C0, 0x0966, 0x09E6, 0x0A66, 0x0AE6, 0x0B66, 0x0BE6, 0x0C66, 0x0CE6, 0x0D66,
     0x0DE6, 0x0E50, 0x0ED0, 0x0F20, 0x1040, 0x1090, 0x17E0, 0x1810, 0x1946, 0x19D0, 0x1A80, 0x1A90,
@@ -23,7 +23,7 @@ fn digit_value(c: char) -> Option<i64> {
         .map(|zero| i64::from(code - zero))
 }
 
-/// A 64-bit decimal: optional sign, then digits only.
+/// Parses a decimal integer: an optional sign, then only digits.
 pub(super) fn parse_long(text: &str) -> Option<i64> {
     let (negative, digits) = match text.as_bytes().first()? {
         b'-' => (true, &text[1..]),
@@ -58,7 +58,8 @@ pub(super) fn parse_int(text: &str) -> Option<i32> {
     parse_long(text).and_then(|n| i32::try_from(n).ok())
 }
 
-/// A double: blanks around it, sign, `NaN`, `Infinity`, decimal or hexadecimal digits, a trailing `d` or `f`.
+/// Parses an optional sign, and then `NaN`, `Infinity`, or a decimal or hexadecimal number that may end in `d` or `f`.
+/// Ignores surrounding blanks.
 pub(super) fn parse_double(text: &str) -> Option<f64> {
     let text = text.trim_matches(|c: char| c <= ' ');
     let (negative, rest) = match text.as_bytes().first()? {
@@ -101,7 +102,7 @@ fn decimal_magnitude(body: &str) -> Option<f64> {
     body.parse().ok()
 }
 
-/// `HEX.HEXpEXP` without the leading `0x`, rounded to the nearest double.
+/// Parses an unsigned hexadecimal float without its `0x`, such as `1.8p3`, and rounds it to the nearest double.
 fn hex_magnitude(body: &str) -> Option<f64> {
     let at = body.find(['p', 'P'])?;
     let mantissa = &body[..at];
@@ -153,7 +154,8 @@ fn scale_to_double(significand: u64, sticky: bool, scale: i64) -> f64 {
     if top < -1074 {
         return 0.0;
     }
-    // A normal double has 53 significant bits. A subnormal one, below 2^-1022, loses one for each further halving.
+    // A normal double has 53 significant bits. A subnormal one, below 2^-1022, has one bit fewer for each power of two
+    // below that.
     let kept_bits = if top > -1021 { 53 } else { 53 - (-1021 - top) };
     let dropped = width - kept_bits;
     let (rounded, exponent) = if dropped <= 0 {

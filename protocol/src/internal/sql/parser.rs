@@ -3,9 +3,9 @@
 //!
 //! A chain of ANDs or ORs becomes one flat node, so that a long expression does not nest.
 //!
-//! Each precedence level is a method of `Parser`. From the loosest: `or`, `and`, `equality` (`=`, `<>`, IS NULL),
-//! `comparison` (`<`, BETWEEN, IN and the like), `unary` and `primary`. The methods for syntax that only where
-//! expressions have are in `where_syntax`.
+//! Each precedence level is a method of `Parser`. From the lowest precedence to the highest, they are `or`, `and`,
+//! `equality` (`=`, `<>`, IS NULL), `comparison` (`<`, BETWEEN, IN and the like), `unary` and `primary`. The methods
+//! for syntax that only where expressions have are in `where_syntax`.
 
 use std::cmp::Ordering;
 
@@ -18,7 +18,7 @@ use super::value::Value;
 
 mod where_syntax;
 
-/// Nesting up to which a selector is compiled on the caller's own stack.
+/// An expression with at most this many levels of nesting is parsed on the caller's own stack.
 const MAX_INLINE_DEPTH: usize = 32;
 /// Stack size of the thread that parses more deeply nested expressions, in bytes.
 const DEEP_STACK_SIZE: usize = 32 * 1024 * 1024;
@@ -34,7 +34,7 @@ pub(super) enum Constant {
     Int(i32),
     Long(i64),
     Double(f64),
-    /// A text that [`Decimal`] can read.
+    /// A number of a where expression, as a text that [`Decimal`] can read.
     Decimal(Box<str>),
 }
 
@@ -110,7 +110,7 @@ pub(super) enum Expression {
     Property(String),
     Negate(Box<Expression>),
     Not(Box<Expression>),
-    /// A bare property where a boolean is wanted.
+    /// A property that stands alone as a condition, as `a` does in `a AND b > 1`.
     AsBool(String),
     Equal(Box<Expression>, Box<Expression>),
     NotEqual(Box<Expression>, Box<Expression>),
@@ -349,7 +349,7 @@ fn possible_depth(text: &str) -> usize {
         .count()
 }
 
-/// Compiles on a thread with room for [`MAX_DEPTH`] levels; rare, and never per message.
+/// Parses on a new thread, whose stack has room for [`MAX_DEPTH`] levels. This is rare, and never done per message.
 fn parse_deep(text: &str, dialect: Dialect) -> Result<Tree, SelectorError> {
     std::thread::scope(|scope| {
         std::thread::Builder::new()
@@ -669,8 +669,8 @@ impl Parser<'_> {
         {
             return Err(self.semantic_error("the lower bound of BETWEEN is above the upper one"));
         }
-        // `value` is copied below, so its depth is limited. Only a condition can be this deep, never a number, and the
-        // error text says so.
+        // `value` is copied below, so its depth is limited. The error speaks of a condition, because a number is never
+        // this deep.
         if value.depth > MAX_COPIED_DEPTH {
             return Err(self.semantic_error("BETWEEN needs a number on its left, not a condition"));
         }

@@ -9,7 +9,7 @@ use crate::properties::name::{KEYS, TAGS};
 
 /// A report keeps only this many of the most frequent kinds, because each kind becomes a metric series.
 pub(super) const MAX_KINDS: usize = 16;
-/// Longer paths and hints are truncated, so that the reports for a thousand filters at one broker fit in a frame.
+/// Longer paths and hints are truncated, so that one frame can hold a broker's reports on a thousand filters.
 const MAX_TEXT_BYTES: usize = 240;
 /// The value of `found` for a property that no message has.
 const MISSING: &str = "missing";
@@ -74,7 +74,7 @@ body! {
         checked: i64 = "checked";
         /// The counts by kind, most frequent first.
         kinds: Vec<MismatchCount> = "kinds";
-        /// Messages with at least one value of the wrong type.
+        /// The number of messages with at least one value of the wrong type.
         mistyped: i64 = "mistyped";
     }
 }

@@ -9,7 +9,7 @@ pub(super) enum Value<'v> {
     Null,
     Bool(bool),
     Text(&'v str),
-    /// In a where expression, only the function `LENGTH` produces one.
+    /// A 64-bit integer. In a where expression, only the function `LENGTH` produces it.
     Long(i64),
     // `Int` and `Double` occur only in subscriptions, which use Java's number types.
     Int(i32),
@@ -53,7 +53,7 @@ impl<'v> Value<'v> {
 
     pub(super) fn number_order(self, other: Self) -> Option<Ordering> {
         match (self, other) {
-            // Compare an integer by converting it to a `Decimal`, which is made from text.
+            // Convert the integer to a `Decimal`, by way of its digits, and compare that.
             (Self::Long(integer), _) => {
                 let mut digits = itoa::Buffer::new();
                 Value::Decimal(Decimal::parse(digits.format(integer))?).number_order(other)

@@ -69,8 +69,8 @@ impl WhereExpression {
         !self.tree.paths.nodes.is_empty()
     }
 
-    /// Warns if the expression applies `<`, `>` or the like to a quoted number or time, because they are then compared
-    /// as texts.
+    /// Warns if the expression applies `<`, `>` or the like to a quoted number or time, because such a constant is
+    /// compared as text.
     pub fn text_order_warnings(&self) -> Vec<String> {
         let mut texts = self.tree.ordered_texts();
         let numbers = Vec::from_iter(texts.extract_if(.., |text| Decimal::cast(text).is_some()));
@@ -130,8 +130,8 @@ impl WhereExpression {
         counter.report(&self.tree, &self.names)
     }
 
-    /// Describes the expression's body fields and optional properties that were missing in every message so far. Such a
-    /// name may be misspelt, or merely rare.
+    /// Describes the body fields and optional properties (those tested with `IS NULL`) that were missing in every
+    /// message so far. Such a name may be misspelt, or merely rare.
     pub fn never_found(&self, counter: &MismatchCounter) -> Vec<String> {
         counter.never_found(&self.tree, &self.names)
     }

@@ -31,7 +31,7 @@ impl Parser<'_> {
         if left.has_wildcard() && right.has_wildcard() {
             return Err(self.semantic_error("only one side of a comparison can have [*]"));
         }
-        // A reference can have any type, depending on the message.
+        // A path or property can have any type, depending on the message.
         let may_be_comparable = left.is_reference()
             || right.is_reference()
             || left.is_text() && right.is_text()
