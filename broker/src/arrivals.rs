@@ -76,12 +76,12 @@ impl DispatchListener for ArrivalListener {
         };
         if broker.receives.workers.has_waiters() && message.topic != name::JOURNAL_TOPIC {
             let mut wakeups = self.wakeups.lock();
-            if let Some(origin) =
+            if let Some(original) =
                 original_topic_of_retry(message.topic, Properties::from_bytes(message.properties))
             {
                 wakeups
                     .retries
-                    .insert((message.topic.into(), origin.into()));
+                    .insert((message.topic.into(), original.into()));
             } else if !wakeups.receive_topics.contains(message.topic) {
                 wakeups.receive_topics.insert(message.topic.into());
             }
@@ -118,11 +118,11 @@ impl DispatchListener for ArrivalListener {
         for topic in &wakeups.receive_topics {
             broker.receives.workers.notify_new_messages(topic, None);
         }
-        for (topic, origin) in &wakeups.retries {
+        for (topic, original) in &wakeups.retries {
             broker
                 .receives
                 .workers
-                .notify_new_messages(topic, Some(origin));
+                .notify_new_messages(topic, Some(original));
         }
         if !is_for_pulls {
             return;

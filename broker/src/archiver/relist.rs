@@ -35,9 +35,8 @@ pub(super) struct Repair {
     queues: QueueRanges,
     /// The offsets in `found` that had been recorded as lost.
     regained: Vec<QueueRange>,
-    /// The number of messages in `found` that may have been unlocated losses: their segment begins below the entry's
-    /// `skipped_to`, but regains no offsets that are recorded as lost. The repair deducts this number from the
-    /// unlocated losses, down to 0.
+    /// The number of messages in `found` that may have been counted as lost without their offsets (unlocated losses).
+    /// Their segment begins in the part of the log with losses, but has no offset that is recorded as lost.
     maybe_regained: i64,
 }
 
@@ -156,14 +155,14 @@ impl Archiver {
         candidates.sort_by_key(|object| (-object.to, object.from));
         for chunk in candidates.chunks(MAX_CONCURRENT_INDEX_READS) {
             for candidate in self.describe_batch(topic, chunk).await? {
-                // The recorded losses lie below the log offset `skipped_to`.
-                let was_recorded_lost = candidate.segment.from < entry.skipped_to;
+                // All of the topic's losses lie below the log offset `skipped_to`.
+                let may_have_been_lost = candidate.segment.from < entry.skipped_to;
                 if self
-                    .fits_into_list(&candidate, &kept, &repair, was_recorded_lost)
+                    .fits_into_list(&candidate, &kept, &repair, may_have_been_lost)
                     .await?
                 {
                     let regained = regained_by(&entry.losses, &candidate);
-                    if was_recorded_lost && regained.is_empty() {
+                    if may_have_been_lost && regained.is_empty() {
                         repair.maybe_regained += candidate.messages as i64;
                     }
                     repair.regained.extend(regained);
@@ -178,14 +177,13 @@ impl Archiver {
 
     /// Whether a candidate's queue offsets fit between its neighbours: the `kept` segments, the ones already found, and
     /// the local log. For example, if a queue ends at offset 100 in the previous segment and resumes at 200, the
-    /// candidate may have only offsets in `100..200` of that queue. `was_recorded_lost` says that the candidate begins
-    /// in the part of the log with recorded losses.
+    /// candidate may have only offsets in `100..200` of that queue.
     async fn fits_into_list(
         self: &Arc<Self>,
         candidate: &Description,
         kept: &[Segment],
         repair: &Repair,
-        was_recorded_lost: bool,
+        may_have_been_lost: bool,
     ) -> Result<bool, Refusal> {
         let topic = candidate.topic.clone();
         let segment = candidate.segment;
@@ -213,11 +211,10 @@ impl Archiver {
             .await?;
         widen_ranges(&mut later_offsets, local);
         let next_offset = |id| later_offsets.get(id).map(|later| later.start);
-        // A segment of a deleted topic with the same name may fit by chance. That risk is greatest for a candidate that
-        // would become the first segment, so each of its queues must end exactly where it resumes in `later_offsets`.
-        // If the candidate follows a listed segment or lies within a recorded loss, its queues only have to occur in
-        // later data. The test is waived if the journal has lost the list altogether.
-        let is_of_this_topic = if was_recorded_lost || !before.is_empty() {
+        // A segment of a deleted topic with the same name may fit by chance, so each of the candidate's queues must
+        // also exist in `later_offsets`. The risk is greatest if no listed segment precedes the candidate, and no loss
+        // explains why it is unlisted. Each queue must then end exactly where it resumes.
+        let is_of_this_topic = if may_have_been_lost || !before.is_empty() {
             queues.keys().all(|id| next_offset(id).is_some())
         } else {
             queues
@@ -227,8 +224,8 @@ impl Archiver {
         Ok((is_of_this_topic || self.is_list_lost()) && precedes(&queues, &later_offsets))
     }
 
-    /// Whether the journal may lack the segment lists, because it does not record this broker set as the archive's
-    /// owner.
+    /// Whether the journal may have lost the segment lists. It records a completed claim of the archive before it lists
+    /// any segment, so a journal without that record may have lost both.
     pub(super) fn is_list_lost(&self) -> bool {
         self.archived
             .owner()

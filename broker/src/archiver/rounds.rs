@@ -1,7 +1,7 @@
-//! The background loop of the archiver, and its error reporting.
+//! The archiver's upload loop, and its error reporting. The expiry loop is started here too.
 //!
-//! In each round, a master checks the marker, audits the archive if that is due, and uploads new messages. A slave only
-//! checks the marker.
+//! Each round does whatever is due. Every member checks the marker, the object that names the archive's owner. A master
+//! then audits the archive, and uploads new messages.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -94,7 +94,7 @@ impl Archiver {
         if self.is_writable_master() && !self.topics_without_purge_watermark().is_empty() {
             self.run_blocking(Self::init_purge_watermarks).await?;
         }
-        // Claim the archive if that is not done yet. Only the master can do it.
+        // Claim the archive, or complete an unfinished claim (`Claimed`). Only the master can do it.
         if self
             .archived
             .owner()

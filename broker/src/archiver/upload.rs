@@ -25,8 +25,8 @@ const PART_TIMEOUT: Duration = Duration::from_secs(60);
 /// While producers send, an upload that is not urgent waits for the last segment's build time multiplied by this
 /// factor.
 const THROTTLE_FACTOR: u32 = 15;
-/// A backlog is due after half of the log's retention time at the latest. This is the minimum for that delay, so that
-/// messages are still batched with `fileReservedTime=0`.
+/// A backlog is due at the latest after half of the log's retention time. That half counts as at least this long, so
+/// that messages are still batched with `fileReservedTime=0`.
 const MIN_HALF_RETENTION_MS: i64 = 1_000;
 
 #[derive(Default)]

@@ -115,8 +115,8 @@ impl Archiver {
                 report.faults.push(fault(name, error.to_string()));
             }
             Err(refusal) => {
-                // Probe the storage by reading the marker. If that works, there is no outage, and the fault lies with
-                // this segment.
+                // Probe the storage by reading another object. If that works, there is no outage, and the fault lies
+                // with this segment.
                 self.read_marker().await?;
                 report.faults.push(fault(name, refusal.remark.into_owned()));
             }
@@ -127,8 +127,8 @@ impl Archiver {
     }
 
     /// Returns the first hole between the queue offsets `earlier` and `later`, as a fault. `check_and_record_hole`
-    /// decides whether a gap is a hole, and remembers it for `damage_problem`. An unreadable segment is reported
-    /// separately.
+    /// decides whether a gap is a hole, and remembers it for `damage_problem`. Read errors are ignored, because
+    /// `verify_segment` reports unreadable segments.
     async fn first_hole(
         &self,
         topic: &str,

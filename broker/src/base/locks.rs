@@ -1,9 +1,9 @@
 //! Wrappers for `Mutex` and `RwLock` that prevent deadlocks by a fixed lock order. Debug builds assert the order.
 //!
-//! A thread that holds a lock may only wait for a lock of a higher [`rank`]. Most locks have the default rank `LEAF`.
-//! While holding one, a thread may take only a `QUEUE_START` lock. The store's own locks, for appending and for
-//! dispatching messages to consume queues, are not checked. They rank between [`rank::SLAVES`] and [`rank::ARRIVALS`],
-//! since an append may dispatch its message and wake consumers on the caller's thread.
+//! A thread that holds a lock may only wait for a lock of a higher [`rank`]. Most locks have the default rank `LEAF`,
+//! above which there is only `QUEUE_START`. The store's own locks, for appending and for dispatching messages to
+//! consume queues, are not checked. They rank between [`rank::SLAVES`] and [`rank::ARRIVALS`], since an append may
+//! dispatch its message and wake consumers on the caller's thread.
 //!
 //! No ranked lock is held across an `await`; the guards are not `Send`. The following async locks are held across an
 //! `await`, and so must be taken before any ranked lock:

@@ -1,7 +1,7 @@
 //! Applies entries of the catalog at a master.
 //!
 //! Applying an entry changes the tables, and stores the entry in the local copy. Both changes go to the journal, in
-//! batches of entries. The catalog's version is written last.
+//! batches of entries. The catalog's version is written last. Users are applied outside the journal.
 //!
 //! The work list is `sync.unapplied`, a set of keys. A key that the catalog no longer has stands for a removal.
 
@@ -70,8 +70,8 @@ enum RouteChanges {
 }
 
 impl Catalog {
-    /// Applies the entries in `sync.unapplied`. Fails only on a journal error: an entry that cannot be applied stays
-    /// pending instead.
+    /// Applies the entries in `sync.unapplied`. Fails only on a journal error. An entry that cannot be applied is
+    /// reported as pending, and tried again by the next call.
     pub(super) fn apply(&self, sync: &mut SyncState, content: &Content) -> Result<(), Refusal> {
         // A topic deletion also requires reapplying the entries that refer to the topic.
         self.schedule_reapply_after_deletion(sync, content);
@@ -176,8 +176,8 @@ impl Catalog {
             .iter()
             .map(|key| (key, self.add_to_batch(key, &mut batch)))
             .collect();
-        // A single changed topic is registered alone, unless the catalog no longer assigns it to this set. Anything
-        // else needs a full registration.
+        // A single changed topic is registered alone. Anything else needs a full registration. So does a topic that the
+        // catalog no longer assigns to this set, because it must leave the routes.
         let mut deleted = Vec::new();
         for change in &batch.changes {
             match change {
@@ -261,7 +261,7 @@ impl Catalog {
     /// Called before an entry changes a table. If the local copy already has this entry, the table should match it
     /// already. A difference means that the table's file was edited by hand, which is logged as a warning.
     ///
-    /// Only the first sync after a start or a change of role warns. During that sync, `verdict` is still `None`.
+    /// Only the first sync after a start or a change of role warns. `view.verdict` is `None` until that sync ends.
     pub(super) fn warn_if_edited(&self, kind: Kind, name: &str, batch: &Batch<'_>) {
         let key = kind.key(name);
         if self

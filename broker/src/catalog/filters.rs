@@ -169,6 +169,7 @@ impl Catalog {
         mut attachment: FilterAttachment,
         requester: &dyn Requester,
     ) -> Result<PendingChange, Refusal> {
+        // This only reads the latest catalog: the closure makes no edits.
         let (mut versions, _) = self
             .change_journalled(|catalog, _| Ok(versions_in(catalog)))
             .await?;

@@ -2,9 +2,9 @@
 //! slave receives its local copy of the catalog through replication, so at startup it only waits until it has caught up
 //! with its master.
 //!
-//! A broker holds back requests in the phase `Waiting`, until `follow` has caught up and makes it `Current`. In two
-//! cases it starts serving earlier, as `Stale`, while `follow` goes on: if the wait limit passes
-//! (`enforce_wait_limit`), or if a new master finds its copy up to date (`serve_early_if_up_to_date`).
+//! A broker normally begins in the phase `Waiting`, and holds back requests. When `follow` has caught up, the phase
+//! becomes `Current`. In two cases the broker serves earlier, in the phase `Stale`, while `follow` goes on: if the wait
+//! limit passes (`enforce_wait_limit`), or if a new master finds its copy up to date (`serve_early_if_up_to_date`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,7 +56,8 @@ impl Catalog {
         }
     }
 
-    /// Follows the catalog until the broker stops. Each term restarts the loops below.
+    /// Follows the catalog until the broker stops. The loops start again in each `term`, that is, whenever the broker
+    /// changes its role or learns that there is a catalog.
     pub(crate) async fn keep_following(self: Arc<Self>) {
         loop {
             let term = self.log.catch_up.state().term;
@@ -159,8 +160,8 @@ impl Catalog {
         });
     }
 
-    /// Takes the lock for applying and changing the catalog. If a new term has begun, resets the sync state and the
-    /// reported status (`view`). `is_joining` and `wiped` are kept, because they describe the store and not the term.
+    /// Takes the lock for applying and changing the catalog. If a new term has begun, resets the reported status
+    /// (`view`) and the sync state, except for what it says about the store.
     pub(super) async fn lock_sync(&self) -> MutexGuard<'_, SyncState> {
         let mut sync = self.sync.lock().await;
         let term = self.log.catch_up.state().term;

@@ -106,6 +106,7 @@ impl Catalog {
         entry
     }
 
+    /// The group's catalog entry, or else its settings at this broker, or else the defaults.
     fn current_group(&self, content: &Content, name: &str) -> Result<GroupEntry, Refusal> {
         let existing = || Some(self.entry_of_group(&self.metadata.groups.entry(name)?));
         Ok(content.get(name)?.or_else(existing).unwrap_or_default())

@@ -2,14 +2,14 @@
 //! `mqadmin cluster init` or `cluster join`:
 //!
 //! 1. `mqadmin` fetches the set's settings (`export_settings`), and merges them into the catalog.
-//! 2. `mqadmin` asks the set to `join`, and passes back the merged settings. If the set's own settings have changed
-//!    meanwhile, the command must be repeated.
+//! 2. `mqadmin` asks the set to `join`, and passes back the settings that it fetched. If the set's settings have
+//!    changed meanwhile, the command must be repeated.
 //! 3. The master stores the catalog (`initialize_copy`), applies it, and adds what the catalog lacks about this set
 //!    (`propose_missing_entries`).
 //!
 //! This file also handles two special cases. A store that was restored from a backup has to join again. If a set's
-//! store was replaced by an empty one, the set's catalog entry gets the flag `wiped`, because its former messages can
-//! no longer be counted.
+//! store was replaced by an empty one, the set's catalog entry gets the flag `wiped`. The flag warns whoever removes
+//! the set that the former store may have had unconsumed messages.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -170,8 +170,8 @@ impl Catalog {
 
     /// Fills the local copy from `content`, without changing the tables yet.
     ///
-    /// Tombstones up to revision `skip_tombstones_to` predate the join, and must not delete this set's topic of the
-    /// same name. Storing them in the copy marks them as already applied.
+    /// Tombstones (`Kind::Mark`) up to revision `skip_tombstones_to` predate the join, and must not delete this set's
+    /// topic of the same name. Storing them in the copy marks them as already applied.
     pub(super) fn initialize_copy(
         &self,
         content: &Content,
@@ -243,6 +243,7 @@ impl Catalog {
         outcome
     }
 
+    /// The file that a restore from a backup leaves in the store.
     pub(super) fn restore_marker(&self) -> PathBuf {
         self.config
             .get()
@@ -274,9 +275,9 @@ impl Catalog {
         self.remove_restore_marker()
     }
 
-    /// Removes the fence from a restored store. A standby's local copy has the fence that was meant for the first site.
-    /// A normal start clears the whole copy, but `--restore-archive` runs before that, and so has to remove the fence
-    /// itself.
+    /// Removes the fence from a restored store. If the backup was taken at a standby, its local copy may have the fence
+    /// that was meant for the first site. A normal start clears the whole copy, but `--restore-archive` runs before
+    /// that, and so has to remove the fence itself.
     pub(crate) fn drop_fence_if_restored(&self) -> Result<(), Refusal> {
         if !(self.log.catch_up.is_fenced() && self.restore_marker().exists()) {
             return Ok(());

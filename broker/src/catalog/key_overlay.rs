@@ -228,8 +228,8 @@ fn overrides_file(config: &Config<BrokerConfig>) -> PathBuf {
     config.get().store.store_path_root_dir.join(OVERRIDES_FILE)
 }
 
-/// Reads the recorded overrides. An override is dropped if the key's value no longer comes from the file in which
-/// `broker alter` stored it.
+/// Reads the recorded overrides. `broker alter` saves its values in a file, so an override is dropped if the key's
+/// value no longer comes from a file.
 fn read_overrides(config: &Config<BrokerConfig>) -> Overrides {
     let file = read_saved(&overrides_file(config), PropertiesFile::parse).unwrap_or_else(|error| {
         tracing::error!(%error, "the cluster's keys override those of `mqadmin broker alter`");

@@ -49,8 +49,7 @@ impl Inventory {
     pub(crate) fn log_end(&self) -> i64 {
         let topic_log_end = |stored: &StoredTopic| {
             let manifest_end = stored.manifest.as_ref().map_or(0, |manifest| {
-                // A manifest can refer to offsets beyond the existing objects: the end of its last recorded segment,
-                // its low watermark, `gone_below` and `skipped_to`.
+                // A manifest can refer to offsets beyond the existing objects.
                 let last = manifest.boundary_segments.last().map_or(0, |last| last.to);
                 last.max(manifest.low_watermark.below)
                     .max(manifest.gone_below)

@@ -6,8 +6,9 @@
 //!
 //! 1. Make a `RestorePlan` for each topic of the `Inventory`. This changes nothing.
 //! 2. Become the archive's owner.
-//! 3. Write each topic's settings and segment list to the journal, and advance its queues. A store from a backup may
-//!    have an entry for the topic, which is merged with the manifest.
+//! 3. Write each topic's settings and segment list to the journal, and advance its queues. The settings come from the
+//!    topic's manifest, an object beside its segments. A store from a backup may already know the topic, and what it
+//!    knows is merged with the manifest.
 //! 4. Pad the commit log, and make the store durable.
 //! 5. Update the manifests.
 
@@ -88,10 +89,10 @@ impl Archiver {
         let file = unfinished_file(&self.config.get());
         let created = std::fs::File::create(&file).and_then(|file| file.sync_all());
         created.map_err(|error| StoreError::io(&file, "create", error))?;
-        // Take over the archive. A store from a backup may only read it, because `mqadmin restore` has left another
-        // flag file. `record_restore` moves that restriction into the journal (only a slave uses the argument). The
-        // restriction is then lifted by writing this broker's id to the marker, and to the journal as `Marked`.
+        // Take over the archive. `mqadmin restore` leaves a file in the store that makes the archive read-only.
+        // `record_restore` replaces that file with a journal record, which `write_owner` then overrides.
         self.record_restore(i64::MAX)?;
+        // The marker is the object that names the archive's owner.
         self.read_marker().await?;
         self.write_owner(self.put_marker().await?, Ownership::Marked)
             .await?;
@@ -204,8 +205,8 @@ impl Archiver {
         self.restore_settings(plan)?;
         self.restore_segment_list(plan)?;
         self.store.log_store().flush()?;
-        // A listed segment that overlaps no planned one has no usable object. Upload it again if the local log has its
-        // messages.
+        // The plan leaves out listed segments that are missing or damaged. Upload those again if the local log still
+        // has their messages.
         let is_lost = |segment: &Segment| !overlaps(&plan.segments, segment);
         let lost = Vec::from_iter(
             self.archived
@@ -222,8 +223,8 @@ impl Archiver {
     }
 
     /// Updates and saves a topic's manifest. An earlier takeover of the archive may have marked restored segments as
-    /// `abandoned`, so that mark is removed. Clearing `expired` restarts the grace periods before expired segments are
-    /// deleted.
+    /// `abandoned`, so that mark is removed. `expired` says how long ago segments expired. Clearing it restarts the
+    /// grace period before their deletion.
     async fn restore_manifest(self: &Arc<Self>, plan: &RestorePlan) -> Result<(), Refusal> {
         let mut manifests = self.manifests.lock().await;
         let cached = self.load_manifest(&mut manifests, &plan.topic).await?;
@@ -280,7 +281,8 @@ impl Archiver {
             .or_else(|| self.log.tables().low_watermarks.get(topic))
             .unwrap_or_default();
         purged.raise(manifest.purged.clone());
-        // 0 would mean "no watermark". `LOWEST` is a valid one that hides no message.
+        // 0 would mean that the extent of purges is unknown, and so forbid recovering expired messages. `LOWEST` hides
+        // no message.
         purged.below = purged.below.max(LowWatermark::LOWEST);
         // A missing segment normally shows as a gap between its neighbours, but a missing first or last one does not.
         // The manifest therefore names those two. List them even if their objects are missing.

@@ -40,6 +40,7 @@ pub(super) struct RestorePlan {
     pub(super) manifest: TopicManifest,
     /// The segments to restore, in log order.
     pub(super) segments: Vec<Segment>,
+    /// The archived offsets of each queue.
     pub(super) queues: QueueRanges,
     /// The number of offsets that are in no segment and are not recorded as lost.
     pub(super) missing_messages: i64,
