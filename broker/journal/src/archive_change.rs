@@ -20,7 +20,7 @@ pub struct ArchiveOwner {
 pub enum Ownership {
     /// The id is chosen, but the marker is possibly not written yet.
     Claimed = 0,
-    /// The marker is written. If `archiveLocation` has no marker, it points to the wrong place.
+    /// The marker is written. From now on, a missing marker means that the setting `archiveLocation` is wrong.
     Marked = 1,
     /// This store was restored from a backup. The broker that was backed up may still be using the archive.
     Restored = 2,
@@ -58,28 +58,29 @@ pub enum ArchiveEdit {
     Retired(Vec<Segment>),
     /// The objects of the retired segments with these upload ids are deleted.
     Deleted(Vec<u64>),
-    /// Messages below the log offset `skipped_to` will not be uploaded. `total` counts all lost messages.
+    /// A message is *lost* if the archive should have it but does not. `total` counts all lost messages. The broker has
+    /// given up uploading the messages below the log offset `skipped_to`.
     Lost { skipped_to: i64, total: i64 },
-    /// The queue offsets of lost messages, which readers skip. `Lost` has only their count.
+    /// The messages at these queue offsets are lost.
     Skipped(QueueRange),
     /// The archive has these previously lost messages again.
     Regained(QueueRange),
-    /// The messages below this low watermark were purged: unlike expired messages, they can never be recovered.
+    /// The messages below this point were purged, so the topic's low watermark can never be lowered below it.
     Purged(LowWatermark),
-    /// After a restore from a backup, the topic's messages in this range of log offsets were dropped from the local
-    /// consume queues. The archive has these messages, and newer ones too.
+    /// The topic's messages in this range of log offsets are read from the archive. A restore has dropped them from the
+    /// local consume queues, so that the queues can continue after the archive's newer messages.
     Restored(Range<i64>),
 }
 
 impl ArchiveEdit {
-    /// Converts edits to journal changes, and splits long lists. `max_queues` is the number of queue offsets that fit
-    /// into one change.
+    /// Converts edits to journal changes, and splits an edit with a long list into several. One change has room for
+    /// `max_queues` pairs of a queue id and an offset.
     pub fn to_journal_changes(
         topic: &str,
         edits: impl IntoIterator<Item = Self>,
         max_queues: usize,
     ) -> impl Iterator<Item = Change> {
-        // An item of these lists is larger than a queue offset, so allow only half as many.
+        // An item of an edit's list can be larger than such a pair, so allow only half as many items.
         let parts = edits
             .into_iter()
             .flat_map(move |edit| edit.split(max_queues.div_ceil(2)));

@@ -31,8 +31,8 @@ pub enum Change {
     Topic(DataVersion, FullTopic),
     /// A topic is deleted, together with all groups' offsets in it and all of its messages before this record.
     TopicDeleted(DataVersion, String),
-    /// Raises a topic's low watermark, below which its messages are expired or purged. After a topic's deletion, this
-    /// change with log offset 0 removes its watermark.
+    /// Raises a topic's low watermark, below which its messages are expired or purged. A watermark at log offset 0
+    /// instead removes the watermark of a deleted topic.
     LowWatermarkRaised(String, LowWatermark),
     /// Changes what decides when messages expire: the retention periods, or the corrections for a wrong clock.
     Expiry(ExpiryEdit),
@@ -65,16 +65,15 @@ pub enum Change {
         group: String,
         topic: Option<String>,
     },
-    /// A group seemed new, and so was allowed to skip a topic's oldest messages. If it turns out to have read the topic
-    /// at other brokers already, its offsets are rewound. A second `LateStart` then removes the record of the first.
+    /// Adds, updates or removes the note that a group seemed new, and so was allowed to skip a topic's oldest messages.
     LateStart(LateStart),
     /// A group no longer subscribes to a topic for which it has offsets, or subscribes to it again.
     DroppedTopic(DroppedTopic),
-    /// An operator has moved a group's offsets, or its consumers have taken over the new offsets.
+    /// An operator has moved a group's offsets, or the group's consumers have begun to use the moved offsets.
     Seek(Seek),
     /// Records which messages a group has skipped.
     Jumps(Jumps),
-    /// The log has lost its end, and a master continues it from an earlier offset.
+    /// The log has lost its end, and a master has continued it from what was left.
     Fork(Fork),
     /// A queue gets a lock holder, or loses it.
     Lock {
@@ -93,11 +92,12 @@ pub enum Change {
         level: i32,
         next: i64,
     },
-    /// These transactions have ended. Each is identified by the queue offset of its original half message.
+    /// These transactions have ended. Each is identified by the queue offset at which its half message was first
+    /// stored.
     TransactionsEnded(Range<i64>),
     /// A delayed or transactional message is delivered by appending a copy of it to the log, and the journal records
-    /// that delivery later. This marker says that such copies may follow in the log, so a new master must scan the log
-    /// for them to avoid delivering them again.
+    /// that delivery only later. This change says that unrecorded copies may follow. A new master must scan the log for
+    /// them, so that it does not deliver them again.
     CopiesFollow,
     /// Cancels `CopiesFollow`: the journal now records the delivery of all earlier copies.
     CopiesRecorded,
@@ -130,14 +130,14 @@ pub enum Change {
         group: String,
         topic: String,
     },
-    /// A group has received (POP), acknowledged or postponed messages. Each step comes with its queue id.
+    /// A group in receive mode has received, acknowledged or postponed messages. Each step comes with its queue id.
     Received {
         group: Arc<str>,
         topic: Arc<str>,
         steps: Vec<(i32, Step)>,
     },
-    /// Sets how a group's RocketMQ consumers read a topic. `None`: they pull. `Some(n)`: they use POP, and share their
-    /// queues with `n` other members.
+    /// Sets how a group's stock consumers read a topic. `None` is pull mode. `Some(n)` is receive mode, in which a
+    /// member also receives from the queues of `n` other members, or of all if `n` is 0.
     Mode {
         group: Arc<str>,
         topic: Arc<str>,
@@ -150,7 +150,7 @@ pub enum Change {
     /// Changes this broker's copy of the catalog.
     Catalog(CatalogCopyEdit),
     /// A change written by a later release, which a reader may ignore and omit from its snapshots. This release writes
-    /// none, because release 0.1.4 would stop using a journal that contains one.
+    /// none, because release 0.1.4 cannot read past one.
     Optional {
         kind: i64,
         content: Bytes,
@@ -552,7 +552,7 @@ impl<'b> Decoder<'_, 'b> {
                 let group_hash = read_u32()?;
                 let delivered_ms = self.number()?;
                 let due_ms = delivered_ms.wrapping_add(self.number()?);
-                // A run is never empty, and an ordered run (`group_hash != 0`) has exactly one message.
+                // A run is never empty. In ordered consumption (`group_hash != 0`), it has exactly one message.
                 (len == 1 || len > 1 && group_hash == 0).then_some(Step::AddPending(
                     start,
                     PendingRun {

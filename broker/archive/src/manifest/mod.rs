@@ -24,13 +24,14 @@ const HEADER_LINE: &str = "mini-MQ topic 1\n";
 pub struct TopicManifest {
     /// The topic's configuration, or `None` if the topic is deleted.
     pub settings: Option<FullTopic>,
-    /// Retention time in hours, or 0 if the topic is no longer archived.
+    /// For how many hours the archive keeps the topic's messages, or 0 if archiving is switched off.
     pub hours: i64,
     /// Messages below this point have expired or were purged.
     pub low_watermark: LowWatermark,
-    /// How far the topic was purged. `low_watermark` covers both purges and expiry, but only expiry can be undone.
+    /// How far the topic was purged. `low_watermark` can be lowered to bring expired messages back, but not below this
+    /// point.
     pub purged: LowWatermark,
-    /// Segments that end at or below this log offset are gone for good, even if their objects exist.
+    /// Segments that end at or below this log offset are purged or being deleted, so a restore ignores them.
     pub gone_below: i64,
     /// The archived offsets, by queue id.
     pub queues: BTreeMap<i32, Range<i64>>,
@@ -43,11 +44,12 @@ pub struct TopicManifest {
     pub lost: i64,
     /// The queue offsets of the lost messages.
     pub losses: Losses,
-    /// Expired segments are deleted only after a grace period. An entry `(offset, time)` means that the segments up to
-    /// that log offset expired at least `time` ago.
+    /// Expired segments are deleted only after a grace period. An entry `(offset, elapsed)` says how much of that
+    /// period has passed for the segments up to that log offset.
     pub expired: BTreeMap<i64, Duration>,
-    /// The previous owner's segments that this broker left unused when it took over the archive. The key is a segment's
-    /// upload id. The value is the log offset at which this broker's list of segments ended at the takeover.
+    /// A broker that takes over another broker's archive abandons the segments beyond the end of its own list. This
+    /// maps their upload ids to the log offset of that end. A restore ignores them once the new owner has archived past
+    /// that offset.
     pub abandoned: BTreeMap<u64, i64>,
 }
 

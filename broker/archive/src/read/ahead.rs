@@ -1,5 +1,5 @@
-//! Read-ahead for consumers that read the archive sequentially. The distance grows as a consumer moves from block to
-//! block, so reading a single message prefetches little.
+//! Read-ahead for consumers that read the archive sequentially. The *distance*, the number of bytes to prefetch, grows
+//! as a consumer moves from block to block, so reading a single message prefetches little.
 
 use std::collections::HashMap;
 use std::hash::BuildHasher;
@@ -22,18 +22,17 @@ const MAX_SEGMENTS: usize = 16;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_STREAMS: usize = 1024;
 
-/// The state of one sequential reader of a queue.
+/// The state of one consumer that reads a queue sequentially.
 struct Stream {
     block_length: usize,
-    /// How many bytes of records to prefetch after the current block.
     distance: usize,
     last_read: Instant,
     /// Whether all blocks within `distance` of the current block have been requested.
     is_prefetched: bool,
 }
 
-/// The streams. Consumers are not identified, so a stream is found by its position: the key is a hash of the topic, the
-/// queue id and the offset after the stream's current block.
+/// Consumers are not identified, so a stream is found by its position: the key is a hash of the topic, the queue id and
+/// the offset after the stream's current block.
 #[derive(Default)]
 pub(super) struct Streams(HashMap<u64, Stream>);
 
@@ -66,7 +65,7 @@ impl Streams {
             stream.last_read = now;
             return (!stream.is_prefetched).then_some((key, stream.distance));
         }
-        // The reader has entered a new block. If it reads sequentially, its stream is stored under the end of the
+        // The consumer has entered a new block. If it reads sequentially, its stream is stored under the end of the
         // previous block, which is this block's first offset.
         let previous = self
             .0
@@ -151,8 +150,8 @@ impl Reader {
                 if !self.loader.may_read_ahead() {
                     return false;
                 }
-                // Fetch several blocks with one request, but an oversized block (a single long record) alone. The
-                // ranges of successive iterations overlap; the loader skips blocks that are already requested.
+                // Fetch this block and the next few with one request. A block longer than `BLOCK_LENGTH` is fetched
+                // alone. The next iterations ask for some of these blocks again, which the loader ignores.
                 let following = opened.index.blocks[block_number..block_numbers.end]
                     .iter()
                     .take(per_request);

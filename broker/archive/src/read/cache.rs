@@ -16,7 +16,7 @@ const FAILURE_TTL: Duration = Duration::from_millis(500);
 /// Bytes charged for each part on top of its own size, to cover its `Slot` and any error message.
 const SLOT_OVERHEAD_BYTES: usize = 512;
 
-/// (Segment id, number of the part within the segment). The id is a hash of topic and segment.
+/// A segment's id and the part's number within that segment. The id is a hash of topic and segment.
 pub(super) type Key = (u64, usize);
 
 type LoadResult<T> = Result<Arc<T>, Arc<io::Error>>;

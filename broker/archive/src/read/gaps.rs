@@ -1,9 +1,4 @@
-//! Finds out why the archive has no message at a queue offset. Either no segment covers the offset (a *gap*), or the
-//! message was damaged and so was left out of its segment.
-//!
-//! For example, segment A has a queue's offsets 0..10, B has none, and C has 15..20. For offset 12, `gap_at` finds C,
-//! which starts too late. The index of its predecessor B says that the queue ended at 10. Offset 9 is in A, so the gap
-//! is after A.
+//! Finds out whether a queue offset lies in a *gap*, which is a range of offsets that no segment covers.
 
 use std::io;
 
@@ -20,7 +15,8 @@ pub enum Gap {
 }
 
 impl Reader {
-    /// Returns the gap in which a queue offset lies, or `None` if a segment covers the offset.
+    /// Returns the gap in which a queue offset lies, or `None` if a segment covers the offset. A covered offset may
+    /// still lack its message, because damaged messages are left out of segments.
     pub async fn gap_at(
         &self,
         topic: Topic<'_>,
@@ -38,6 +34,8 @@ impl Reader {
         let Some(previous) = topic.segments[..next_segment].last() else {
             return Ok(Some(Gap::AtStart));
         };
+        // The previous segment knows where the queue ended before the gap, but may have no record of the queue.
+        // A second search therefore finds the segment with the last message before the gap.
         let last_before_gap = self
             .loader
             .open(topic.name, previous)

@@ -28,8 +28,8 @@ use crate::storage::Storage;
 const MAX_RUNNING: usize = 32;
 /// Read-ahead stops at this many outstanding requests, so that the rest of `MAX_RUNNING` stays free for blocks that are
 /// needed now.
-const MAX_RUNNING_AHEAD: usize = 24;
-/// Limit for one segment, so that a stalled segment cannot hold up the reads of other segments.
+const MAX_OUTSTANDING_FOR_READ_AHEAD: usize = 24;
+/// The most running requests for one segment, so that a stalled segment cannot hold up the reads of others.
 const MAX_RUNNING_PER_SEGMENT: usize = 24;
 /// How long `open_promptly` waits for a segment's index. Its caller, a binary search over segments, then tries another
 /// segment.
@@ -38,7 +38,7 @@ const MAX_SUSPECT_SEGMENTS: usize = 4096;
 /// Maximum number of requests that are running or queued.
 const MAX_OUTSTANDING: usize = 4096;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
-const FAILURE_REPORT_TIME: Duration = Duration::from_secs(60);
+const FAILURE_REPORT_PERIOD: Duration = Duration::from_secs(60);
 const INDEX_CACHE_BYTES: usize = 8 << 20;
 const PAGE_CACHE_BYTES: usize = 2 << 20;
 
@@ -126,7 +126,7 @@ impl Loader {
         let failure = self.last_failure.lock();
         let recent = failure
             .as_ref()
-            .filter(|failure| failure.time.elapsed() < FAILURE_REPORT_TIME);
+            .filter(|failure| failure.time.elapsed() < FAILURE_REPORT_PERIOD);
         recent.map(|failure| failure.error.to_string())
     }
 
@@ -138,12 +138,12 @@ impl Loader {
         self.blocks.capacity
     }
 
-    pub(super) fn activate_spill(&self, streams: usize) {
+    pub(super) fn activate_spill(&self, consumers: usize) {
         if let Some(spill) = &self.spill {
             if !spill.is_active() {
                 self.thrashing.lock().forget_misses();
             }
-            spill.activate(streams, &self.runtime);
+            spill.activate(consumers, &self.runtime);
         }
     }
 
@@ -152,7 +152,7 @@ impl Loader {
     }
 
     pub(super) fn may_read_ahead(&self) -> bool {
-        MAX_OUTSTANDING - self.outstanding.available_permits() < MAX_RUNNING_AHEAD
+        MAX_OUTSTANDING - self.outstanding.available_permits() < MAX_OUTSTANDING_FOR_READ_AHEAD
     }
 
     pub(super) async fn open(
@@ -251,8 +251,8 @@ impl Loader {
         self.blocks.find(key).unwrap_or_else(|| {
             if self.spill_containing(key).is_none() {
                 self.thrashing.lock().record_miss(key, offset);
-                // The spill file is normally sized by the number of consumers that read-ahead tracks. That number may
-                // be too low, because read-ahead forgets consumers that pull rarely. So ask for the maximum size here.
+                // Ask for the largest spill file, because the number of consumers is unknown: read-ahead counts them,
+                // but forgets those that pull rarely.
                 if self.is_thrashing() {
                     self.activate_spill(usize::MAX);
                 }
@@ -261,8 +261,8 @@ impl Loader {
         })
     }
 
-    /// Returns the first of these blocks. If it must be downloaded, the same request also fetches the uncached blocks
-    /// that follow it.
+    /// Returns the first block of `numbers`. If it must be downloaded, the same request also fetches the rest of
+    /// `numbers`, up to the first block that is cached or loading.
     pub(super) fn block_with_prefetch(
         self: &Arc<Self>,
         opened: &OpenSegment,

@@ -36,7 +36,7 @@ pub struct Topic<'a> {
     pub segments: &'a [Segment],
 }
 
-/// Reads an archive through caches. A read that fails returns an error, and never `None` or an empty result.
+/// Reads an archive through caches. A failure is always an error, and is never reported as an absent message.
 ///
 /// Any thread may poll the reader's futures. A read that needs only cached data is ready at the first poll. Dropping a
 /// future does not cancel its downloads, so a caller that must not wait can poll once, and try again later.
@@ -46,7 +46,7 @@ pub struct Reader {
     streams: Arc<Mutex<Streams>>,
 }
 
-/// A block's position: the segment's index in the topic's list, and the block's index in that segment.
+/// The position of a segment in the topic's list, and of a block in that segment.
 struct BlockLocation {
     segment: usize,
     block: usize,

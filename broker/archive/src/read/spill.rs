@@ -20,8 +20,8 @@ use crate::segment::{BLOCK_LENGTH, Block, BlockInfo};
 /// not fit needs no caching: it holds a single record, which one pull consumes.
 const SLOT_LENGTH: usize = BLOCK_LENGTH + 4096;
 const MAX_SLOTS: usize = 4096;
-/// Slots for each sequential reader, so that fast readers do not immediately overwrite the blocks of slow ones.
-const SLOTS_PER_READER: usize = 4;
+/// Slots for each consumer, so that fast consumers do not immediately overwrite the blocks of slow ones.
+const SLOTS_PER_CONSUMER: usize = 4;
 /// The file is closed once it has not been needed for this long.
 const IDLE_PERIOD: Duration = Duration::from_secs(60);
 
@@ -59,15 +59,15 @@ impl Spill {
         })
     }
 
-    /// Starts spilling, and grows the ring to serve this many sequential readers.
-    pub(super) fn activate(self: &Arc<Self>, readers: usize, runtime: &Handle) {
+    /// Starts spilling, and grows the ring to serve this many consumers.
+    pub(super) fn activate(self: &Arc<Self>, consumers: usize, runtime: &Handle) {
         let mut ring = self.ring.lock();
         let ring = ring.get_or_insert_with(|| {
             runtime.spawn(Self::close_when_idle(Arc::downgrade(self)));
             Ring::default()
         });
-        ring.target_slots = readers
-            .saturating_mul(SLOTS_PER_READER)
+        ring.target_slots = consumers
+            .saturating_mul(SLOTS_PER_CONSUMER)
             .clamp(ring.target_slots, MAX_SLOTS);
         ring.was_needed = true;
     }

@@ -109,7 +109,7 @@ impl Index {
         found.map_or(0, |at| self.queue_ends[at].1)
     }
 
-    /// The indexes in `blocks` of the queue's blocks that have records at or after `offset`.
+    /// The positions in `blocks` of the queue's blocks that have records at or after `offset`.
     pub(crate) fn blocks_from(&self, queue_id: i32, offset: i64) -> Range<usize> {
         let start = self
             .blocks

@@ -11,9 +11,9 @@ use super::index::{BlockInfo, Index};
 use super::keys::{KeyTable, hash_of_key, hash_of_log_offset, keys_of};
 use super::{BLOCK_LENGTH, Segment, signature};
 
-/// A block with fewer bytes of records per key than this is left out of the key table, and every search by key has to
-/// read that block. Without this limit, messages with very many keys could make the table, which is sorted in memory,
-/// larger than the records.
+/// If a block has fewer bytes of records per key than this, its keys are left out of the key table, and every search by
+/// key has to read the block. Without this limit, messages with very many keys could make the table, which is sorted in
+/// memory, larger than the records.
 const MIN_BYTES_PER_KEY: usize = 24;
 
 /// Packs records into a segment. It keeps one block and the key table in memory, and does no I/O.

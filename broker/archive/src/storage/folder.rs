@@ -40,8 +40,8 @@ fn create_subfolder(folder: &Path) -> io::Result<()> {
     }
 }
 
-/// Replaces a `NotFound` error with one that says that the folder is gone, perhaps only unmounted. Callers would take
-/// `NotFound` to mean that one object is lost.
+/// Replaces a `NotFound` error with one that says that the folder is gone, perhaps only unmounted. Callers would
+/// otherwise conclude that one object is lost.
 fn explain_missing_folder(error: io::Error) -> io::Error {
     match error.kind() {
         io::ErrorKind::NotFound => {

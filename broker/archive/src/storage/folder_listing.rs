@@ -94,7 +94,7 @@ fn is_folder(entry: &fs::DirEntry) -> io::Result<bool> {
 }
 
 /// The metadata of a path after following links, or `None` if it does not exist. A broken link is an error, because the
-/// objects behind it would appear to be deleted.
+/// objects behind it would otherwise appear to be deleted.
 fn target_metadata(path: &Path) -> io::Result<Option<fs::Metadata>> {
     match fs::metadata(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}

@@ -71,6 +71,7 @@ trait Backend: Send + Sync {
 struct PageRequest {
     /// Empty, or ends with a slash.
     folder: String,
+    /// The previous page's `next`.
     token: Option<String>,
     /// The page size. S3 may return fewer, as it has a limit of its own.
     max_objects: usize,

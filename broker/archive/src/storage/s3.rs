@@ -92,9 +92,8 @@ impl Bucket {
 
     /// Whether to retry after an error. Never for a broker's archive, since the broker retries at a higher level.
     ///
-    /// The S3 library's own retries are not enough. They are limited to two, because a mistyped endpoint would
-    /// otherwise fail as slowly as an outage. Also, the library does not repeat a conditional write whose connection
-    /// breaks.
+    /// The S3 library's own retries are not enough. They are limited to two, so that a mistyped endpoint fails quickly.
+    /// Also, the library does not repeat a conditional write whose connection breaks.
     fn should_retry(&self, error: &Error) -> bool {
         let is_outage =
             s3_error::is_connection_error(error) && self.has_answered.load(Ordering::Relaxed);

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::{MultipartUpload, Storage};
 
-/// S3 wants at least 5 MiB, and some providers want all parts but the last to be equally long.
+/// S3 wants parts of at least 5 MiB, and some providers want all parts but the last to be equally long.
 const PART_LENGTH: usize = 8 << 20;
 
 /// An upload in progress. The object becomes visible only after `finish`; dropping the upload discards what was

@@ -16,9 +16,9 @@ use crate::segment::{BlockInfo, Segment};
 use crate::storage::Storage;
 
 pub(super) struct Merge<'v, V> {
-    /// The open segments.
+    /// A *source* is the cursor of an open segment.
     sources: Vec<SegmentCursor>,
-    /// The messages below this log offset are gone for good.
+    /// The messages below this log offset are purged or being deleted, and are not visited.
     start: i64,
     /// The messages below this log offset have been visited.
     position: i64,
@@ -53,7 +53,7 @@ impl<'v, V: Visitor> Merge<'v, V> {
         segment: &Segment,
         source: io::Result<SegmentCursor>,
     ) -> io::Result<()> {
-        // The whole segment is gone for good, so count its object without visiting its messages.
+        // A segment without a message to visit still counts towards the summary and the progress.
         if segment.to <= self.start {
             self.tally.end_segment(segment, &[]);
             return Ok(());
@@ -133,9 +133,8 @@ impl<'v, V: Visitor> Merge<'v, V> {
         }
     }
 
-    /// Loads blocks until each source has a next record or is exhausted. A block outside the visitor's time range is
-    /// only counted, from its index entry. It must still be read if segments overlap, if its queue offsets have gaps,
-    /// or if it extends beyond `log_range`.
+    /// Loads blocks until each source has a next record or is exhausted. The messages of a block that the visitor does
+    /// not want are only counted. Such a block is not read if its index entry is enough for an exact count.
     async fn load_blocks(&mut self, log_range: &Range<i64>) -> io::Result<()> {
         let is_in_overlap = self.sources.len() > 1;
         for source in &mut self.sources {

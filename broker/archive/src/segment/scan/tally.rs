@@ -89,9 +89,8 @@ impl<'v, V: Visitor> Tally<'v, V> {
         summary.last_ms = summary.last_ms.max(Some(*run.stored_ms.end()));
     }
 
-    /// The next expected offset of a queue. For a queue not seen before, that is `first`, the offset that the scan has
-    /// found. If the manifest records earlier messages that have not expired, it is the offset of the earliest one
-    /// instead.
+    /// Returns the offset that a queue's next message should have. The first call for a queue also records where the
+    /// queue begins: at `first`, or earlier if the manifest lists earlier messages that have not expired.
     pub(super) fn expected_offset(&mut self, queue_id: i32, first: i64) -> i64 {
         *self.next_offsets.entry(queue_id).or_insert_with(|| {
             let manifest_start = self
