@@ -74,7 +74,7 @@ struct Arguments {
 #[doc(hidden)]
 pub type InnerProxy = (Arc<dyn Monitored>, Pin<Box<dyn Future<Output = ()> + Send>>);
 
-/// These two callbacks take the broker's configuration and the path of the proxy's JSON file (`--proxyConfigPath`).
+/// `Check` and `Start` take the broker's configuration and the path of the proxy's JSON file (`--proxyConfigPath`).
 type Check = fn(&Config<BrokerConfig>, Option<&Path>) -> Result<(), String>;
 type Start = fn(&Config<BrokerConfig>, Option<&Path>, &LocalBrokers) -> Result<InnerProxy, String>;
 
@@ -250,8 +250,8 @@ fn execute(arguments: &Arguments, proxy: Option<StartProxy>) -> Result<(), Strin
     })
 }
 
-/// Returns the broker's shutdown signal, which fires after the proxy has stopped. The proxy needs the broker to finish
-/// its last calls.
+/// Returns the broker's shutdown signal, which fires after the proxy has stopped. The broker must keep running while
+/// the proxy finishes its last calls.
 fn shutdown_after_proxy(
     signalled: Shutdown,
     stop_proxy: impl Future<Output = ()> + Send + 'static,

@@ -66,6 +66,7 @@ impl Catalog {
                 }
                 Ok(())
             }
+            // These kinds change no table.
             Kind::DroppedMarks | Kind::User | Kind::UserDeletions | Kind::Signers => Ok(()),
         }
     }

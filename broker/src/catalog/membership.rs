@@ -94,8 +94,8 @@ impl Catalog {
         if verdict.membership == CatalogMembership::Member {
             return self.apply_catalog(sync, &content, !is_incremental);
         }
-        // A set that has yet to join already applies the catalog's users, so that deleted administrators lose their
-        // access here too. It does so only if that overwrites no local change of users.
+        // Apply the catalog's users even before the set joins, so that deleted administrators lose their access here
+        // too. Do so only if that overwrites no local change of users.
         if verdict.membership == CatalogMembership::Outside
             && self.may_adopt_users_before_join(&content.version)
         {
@@ -131,8 +131,8 @@ impl Catalog {
         let applied = self.apply(sync, content);
         match applied {
             Ok(()) => self.publish_verdict(sync, MembershipVerdict::of(CatalogMembership::Member)),
-            // After a journal error, record the membership without marking the broker as caught up. As a member it can
-            // still revoke a user.
+            // After a journal error, the broker has not caught up. Record the membership anyway: only a member may
+            // change the catalog, and revoking a user, which needs no journal, must still work.
             Err(_) => {
                 self.view.lock().verdict = Some(MembershipVerdict::of(CatalogMembership::Member))
             }
@@ -212,8 +212,8 @@ impl Catalog {
         {
             tracing::warn!("{reason}");
         }
-        // The set has just joined, which `minimq node` does automatically. Log at warning level, to retract the earlier
-        // warning that told the operator to run `cluster join`.
+        // The set has just joined, perhaps without the operator, since `minimq node` joins automatically. Log at
+        // warning level, to retract the earlier warning that told the operator to run `cluster join`.
         if verdict.membership == CatalogMembership::Member
             && previous
                 .as_ref()
@@ -224,17 +224,17 @@ impl Catalog {
                 self.identity.name
             );
         }
-        // Requests wait while the broker expects a catalog that it has not caught up with. If there is no catalog, stop
-        // expecting one. If the catalog is lost, serve from the local copy now, unless the operator has chosen to wait
-        // forever.
+        // Requests wait while a name server has announced a catalog that the broker has not caught up with. If there is
+        // no catalog, forget the announcement. If the catalog is lost, serve from the local copy now, unless the
+        // operator has made the wait unlimited.
         match verdict.membership {
             CatalogMembership::NoCatalog => catch_up.withdraw_announcement(),
             CatalogMembership::Lost if self.wait_limit().is_some() => self.stop_waiting(sync.term),
             _ => {}
         }
-        // An `Outside` set is restricted to administrators in two cases: it has not served clients yet (`Waiting`), or
-        // it has served with unverified settings (`Stale`) and this is its first verdict. Otherwise its phase stays as
-        // it is.
+        // The phase decides whom the broker serves. An `Outside` set is restricted to administrators in two cases: it
+        // has not served clients yet (`Waiting`), or it has served with unverified settings (`Stale`) and this is its
+        // first verdict.
         let previous_phase =
             catch_up.advance(sync.term, |phase| match (verdict.membership, phase) {
                 (CatalogMembership::NoCatalog | CatalogMembership::Member, _) => Phase::Current,

@@ -6,8 +6,8 @@
 //!   set's local copy with the name servers' catalog.
 //! - A master *proposes* edits to the leading name server, and *applies* the entries that it reads: it makes its tables
 //!   match them. An entry that cannot be fully applied stays *pending*, and is retried.
-//! - A *term* is not a Raft term: it begins when the broker starts, changes its role, or learns that there is a
-//!   catalog.
+//! - A *term* is one run of catching up with the catalog and following it, and is unrelated to Raft's terms. A new one
+//!   begins when the broker starts, changes its role, or learns that there is a catalog.
 //! - `Content` is the catalog as read, `Edits` are changes to propose, and `Batch` collects changes of the tables. A
 //!   tombstone is an entry of `Kind::Mark`.
 
@@ -96,8 +96,8 @@ pub(crate) struct SyncState {
     /// Topics that exist at this set although their catalog entries do not list the set. The master will propose adding
     /// it.
     unplaced: BTreeSet<String>,
-    /// Whether `mqadmin` has fetched this broker's settings to create a catalog. The new catalog will list this set. An
-    /// empty store at a listed set normally counts as wiped, but not in this case.
+    /// Whether `mqadmin` has fetched this broker's settings to create a catalog, which will list this set. An empty
+    /// store is then not taken as a sign that the set has lost an earlier store.
     is_joining: bool,
     /// A new value for the `wiped` flag in this set's catalog entry, until it is proposed. The flag says that the set's
     /// store was replaced by an empty one.

@@ -47,7 +47,7 @@ impl Catalog {
         local.is_none_or(|(local, _)| local.hash != version.hash)
     }
 
-    /// Decides whether this broker has to store the module. The plan never evicts older versions to make room: versions
+    /// Decides whether this broker has to store the module. No older version is evicted to make room, because versions
     /// are deleted only through the catalog.
     pub(super) fn plan_local_deployment(&self, version: &FilterVersion) -> DeploymentPlan {
         if !self.lacks_module(version) {

@@ -42,7 +42,8 @@ impl Catalog {
 
     pub(crate) fn report(&self) -> MembershipReport {
         // Read this flag before the version. Otherwise the broker could catch up in between, and report itself as
-        // caught up with an outdated version. A slave would then count as caught up as soon as it has that version.
+        // caught up with an outdated version. A slave waits for the reported version, and so would stop waiting too
+        // early.
         let is_caught_up = self.log.catch_up.is_current();
         let pending = self.view.lock().pending.clone();
         let mut report = MembershipReport::default();

@@ -1,8 +1,8 @@
 //! Cluster-wide deletion of topics. Each set applies a tombstone once. The mere absence of a topic's catalog entry
 //! never deletes the topic.
 //!
-//! A broker may learn of a deletion late. If it has stored messages for the topic since then, it keeps them and
-//! "closes" the topic instead: it removes the read and write permissions.
+//! A broker may learn of a deletion late. If the topic has messages that are newer than the tombstone, the broker keeps
+//! the topic and *closes* it instead: it removes the read and write permissions.
 
 use std::sync::Arc;
 
@@ -25,8 +25,8 @@ use super::{Catalog, Requester, SyncState};
 
 /// Messages stored within this time after a tombstone are deleted too, to allow for clock skew and propagation delay.
 const GRACE_MS: i64 = 10_000;
-/// Maximum number of messages searched in each internal queue of waiting messages. If more have arrived since the
-/// tombstone, one of them is assumed to belong to the deleted topic.
+/// Limits the search for a deleted topic's waiting messages. If an internal queue has got more messages than this since
+/// the tombstone, one of them is assumed to belong to the topic, which is then closed.
 const MAX_SEARCHED: i64 = 10_000;
 
 impl Catalog {
@@ -63,9 +63,9 @@ impl Catalog {
         self.change_authorized(requester, edit).await
     }
 
-    /// Deleting a topic at this broker also removes its settings and the groups' consume modes for it. The catalog may
-    /// already hold a new topic of the same name, which needs them. So this schedules the entries of the topic and of
-    /// those groups to be applied again.
+    /// Restores the settings of a topic that was deleted and then created again. Applying the tombstone removes the
+    /// topic's settings and the groups' consume modes for it, even if they belong to the new topic. So this schedules
+    /// the topic's entry, and the entries of all groups with consume modes, to be applied again.
     pub(super) fn schedule_reapply_after_deletion(&self, sync: &mut SyncState, content: &Content) {
         let mut dependents = Vec::new();
         let mut may_delete = false;
@@ -105,6 +105,7 @@ impl Catalog {
         } else if self.store.queues().of_topic(topic).is_empty()
             && self.log.tables().offsets.groups_of(topic).is_empty()
         {
+            // Nothing of the topic exists at this set.
             return Ok(());
         }
         let version = batch.next_topics_version();

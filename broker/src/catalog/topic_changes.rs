@@ -1,8 +1,8 @@
 //! Creates, updates and deletes topics through the catalog. A topic's attributes are cluster-wide. Its placement is per
 //! set, so changing or deleting a placement affects only the sets that the request addresses.
 //!
-//! Each change is an `edit` closure, which runs again after a conflict. Fetching the catalog may revoke the requester's
-//! rights, so the closure rechecks them.
+//! Each change is an `edit` closure, which runs after this master has caught up with the catalog, and again after a
+//! conflict. The requester may have lost rights in the meantime, so the closure rechecks them.
 //!
 //! A *resize* is a multi-step change of placements that `mqadmin` drives.
 
@@ -65,7 +65,7 @@ impl Catalog {
                             .contains(name)
                             .then(TopicEntry::default)
                     });
-                let mut entry = self.with_attributes(existing, topic, requester.rights())?;
+                let mut entry = self.updated_entry(existing, topic, requester.rights())?;
                 // A retry or dead-letter topic has no placements in the catalog, so it needs an entry only for its
                 // attributes.
                 let needs_entry = if is_retry_or_dlq_topic(&topic.topic_name) {
@@ -157,7 +157,8 @@ impl Catalog {
         self.metadata.check_room_for_topics(added.count())
     }
 
-    fn with_attributes(
+    /// Returns the topic's entry with the requested changes of attributes, if the requester may make them.
+    fn updated_entry(
         &self,
         existing: Option<TopicEntry>,
         requested: &FullTopic,
@@ -342,7 +343,8 @@ impl Catalog {
             .delete_topic(name, || self.dismiss_consumers(name))
     }
 
-    /// Ends the long polls of a deleted topic, and tells `new_sets` to forget which groups read it at other sets.
+    /// Ends the long polls of a deleted topic. Also discards what `new_sets` has learnt about the groups that read the
+    /// topic at other sets, because a new topic of the same name may have other readers.
     pub(super) fn dismiss_consumers(&self, deleted_topic: &str) {
         let new_sets = &self.positions.new_sets;
         new_sets
@@ -378,6 +380,7 @@ impl Catalog {
         self.change(edit).await
     }
 
+    /// The topics whose retention is longer here than in their catalog entries, with the local hours.
     pub(crate) fn longer_local_retentions(&self) -> BTreeMap<String, i64> {
         let longer = |(name, topic): (String, FullTopic)| {
             let hours = topic_retention_hours(&topic)?;

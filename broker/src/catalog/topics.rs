@@ -151,7 +151,7 @@ impl Catalog {
             self.warn_if_edited(Kind::Topic, name, batch);
         }
         // A new retention may also change the table of archived topics. Write that change before the topic. After a
-        // crash between the two, the topic still has its old retention, so both are written again.
+        // crash between the two, the topic still has its old retention, so applying the entry again writes both.
         if existing.and_then(topic_retention_hours) != topic_retention_hours(&topic) {
             if let Some(change) = self
                 .metadata

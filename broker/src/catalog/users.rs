@@ -5,12 +5,12 @@
 //!
 //! - `apply_users`: from the catalog to a master, whose slaves replicate them.
 //! - `change_users`: from an admin request to the catalog.
-//! - `run_user_sync`: from a master's own state to the catalog.
+//! - `run_user_sync`: from a master's `users.json` to the catalog.
 //! - `poll_users_without_master`: from the catalog to a slave that has no master.
 //!
-//! *Signers* are the accounts with which a set's brokers sign their own requests. If a request to another set changed
-//! such an account, this set's replication would stop. So the catalog lists each set's signers, and every master can
-//! protect them.
+//! *Signers* are the accounts with which a set's brokers sign their own requests (`member_accounts`). Changing a
+//! signer's login would stop its set's replication, and any master can change any user. So the catalog lists the
+//! signers of all sets, and every master refuses such a change.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -178,6 +178,7 @@ impl Catalog {
             let lacks_master = !self.log.catch_up.is_current()
                 || self.replication.master.replication_problem().is_some();
             if !lacks_master || self.users_version().is_none() {
+                // No poll is needed: the master supplies the users, or this slave's users are not from a catalog.
                 catalog = Content::default();
             } else if let Err(why) = self.fetch_users(local_users, &mut catalog).await {
                 // Debug level suffices: the health report already shows a missing master or an unwritable file.
@@ -206,9 +207,11 @@ impl Catalog {
         Ok(())
     }
 
-    /// Proposes edited passwords and changed signers. `change` first catches up with the catalog, which reverts all
-    /// other manual edits of `users.json`. While the name servers have no leader, catching up fails and those edits
-    /// stay in effect, so an operator can still revoke a right.
+    /// Proposes the passwords that were edited in `users.json`, and changed signers.
+    ///
+    /// Any other manual edit of that file is reverted when `change` catches up with the catalog. Catching up needs a
+    /// leading name server. So during an outage of the name servers, an operator can revoke a right by editing the
+    /// file.
     async fn propose_local_users(&self, local_users: &ReplicatedUsers) -> Result<(), Refusal> {
         self.change(|catalog, edits| {
             edit_users(local_users, catalog, edits, |_| Ok(()))?;

@@ -100,8 +100,8 @@ impl FilterServerRegistry {
         }
     }
 
-    /// Keeps only `hashes` in each server's `processed_modules`, because the servers may evict other modules from their
-    /// caches.
+    /// Keeps only the modules in use (`hashes`) in each server's `processed_modules`, because the servers may evict the
+    /// others from their caches.
     pub(crate) fn retain_modules(&self, hashes: &[String]) {
         for entry in self.entries.lock().iter_mut() {
             entry.processed_modules.retain(|hash| hashes.contains(hash));

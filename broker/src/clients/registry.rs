@@ -49,6 +49,7 @@ pub struct Member {
     /// Whether the broker can send requests to the client. False for a gRPC client if its proxy has no open stream to
     /// it.
     pub(crate) accepts_requests: bool,
+    /// This member's own subscriptions, which may differ from its group's.
     pub(crate) topics: Arc<[MemberTopic]>,
 }
 
@@ -106,6 +107,7 @@ struct ConsumerGroup {
     from_where: Option<ConsumeFromWhere>,
     subscriptions: BTreeMap<String, Arc<Subscription>>,
     members: HashMap<u64, Member>,
+    /// The memory of each member's `topics`.
     topic_list_charges: HashMap<u64, Charge>,
     /// The offsets at which consumers have started, by topic and queue id. Only [`ClientRegistry::begins`] fills this
     /// map.
@@ -131,9 +133,9 @@ pub struct GroupView {
 struct Tables {
     consumers: HashMap<String, ConsumerGroup>,
     producers: HashMap<String, HashMap<u64, Member>>,
-    /// Client id → the producer connection to which replies for that client are delivered.
+    /// For request-reply messaging: client id → the producer that has named this id in a heartbeat.
     producer_clients: HashMap<Arc<str>, Member>,
-    /// For request-reply messaging: client id → the connection on which it sent a request, and the reverse map. Needed
+    /// Client id → the connection on which the client has sent a request, and the reverse map. Replies need these too,
     /// because a client may send a request before its first heartbeat.
     requesters: HashMap<Arc<str>, Requester>,
     requester_by_connection: HashMap<u64, Arc<str>>,
@@ -163,7 +165,7 @@ struct Requester {
 pub struct Changed {
     /// Members or topics have changed, so the group must be notified.
     pub membership: bool,
-    /// The member is new or has changed its subscriptions, and they differ from another member's. Only one other member
+    /// The member has joined or resubscribed, and its subscriptions differ from another member's. Only one other member
     /// is compared, so this can miss a difference in a group that was already inconsistent.
     pub mixed: bool,
     /// The group already has a member with the same client id at another IP address.
@@ -483,27 +485,28 @@ impl ClientRegistry {
     /// Records where to deliver the replies to a client's request-reply messages. A connection has at most one client
     /// id.
     ///
-    /// The broker may not have noticed that a client's old connection is dead, so a new connection may take over the
-    /// client id. The new connection must have the same account, and must have sent a heartbeat with that id. The id in
-    /// a request is not enough: a consumer that forwards the request sends the same id, and would divert the replies to
-    /// itself.
+    /// A new connection may take a client id over from an open one, which may be dead without the broker knowing it.
+    /// The new connection must have the same account, and must have sent a heartbeat with that id.
+    ///
+    /// The heartbeat is required because a consumer that forwards a request sends the requester's id too. That consumer
+    /// would otherwise divert the replies to itself.
     pub(crate) fn register_requester(
         &self,
         client_id: &str,
         connection: &Connection,
         account: Option<&str>,
     ) {
-        let keeps_id = |tables: &Tables| {
+        let holder_stays = |tables: &Tables| {
             let by_heartbeat = tables.producer_clients.get(client_id);
-            let is_client =
+            let has_sent_heartbeat =
                 by_heartbeat.is_some_and(|member| member.connection.id() == connection.id());
             tables.requesters.get(client_id).is_some_and(|known| {
-                let takes_over = is_client && known.account.as_deref() == account;
+                let takes_over = has_sent_heartbeat && known.account.as_deref() == account;
                 known.connection.id() == connection.id()
                     || !known.connection.is_closed() && !takes_over
             })
         };
-        if keeps_id(&self.tables.read()) {
+        if holder_stays(&self.tables.read()) {
             return;
         }
         let mut tables = self.tables.write();
@@ -609,6 +612,7 @@ impl ConsumerGroup {
         })
     }
 
+    /// The topics to which not all members subscribe with the same filter.
     fn disputed_topics(&self) -> BTreeSet<&str> {
         let mut subscribers = BTreeMap::<&MemberTopic, usize>::new();
         for member in self.members.values() {

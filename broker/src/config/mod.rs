@@ -203,8 +203,8 @@ impl BrokerConfig {
         !keys.enable_controller_mode && keys.broker_role == BrokerRole::SyncMaster
     }
 
-    /// Whether the master waits indefinitely to restore its log from a slave. It does if it could not accept messages
-    /// without a slave anyway.
+    /// Whether the master waits indefinitely to restore its log from a slave. This applies to a master that could not
+    /// accept messages without a slave anyway.
     pub(crate) fn waits_indefinitely_for_restore(&self) -> bool {
         self.restores_from_slaves() && self.store.min_in_sync_replicas > 1
     }

@@ -1,10 +1,12 @@
-//! Merges the sources of a broker's configuration by precedence: presets, file, run-time changes, environment and
-//! command line. The catalog's broker keys are applied later, once the store is open (`catalog/key_overlay.rs`).
+//! Merges the sources of a broker's configuration. From the lowest precedence to the highest, they are presets, file,
+//! run-time changes, environment and command line. The catalog's broker keys are applied later, once the store is open
+//! (`catalog/key_overlay.rs`).
 //!
 //! "Altered" keys were changed at run time, as by `mqadmin broker alter`, and saved in the store.
 //!
-//! Releases up to 0.1.5 ignore some of these sources, so an upgrade could suddenly activate a forgotten value. The
-//! first start after an upgrade therefore saves a list of the risky values (`IgnoredKeys`), and those stay ignored.
+//! Releases up to 0.1.5 ignore some of these sources, depending on the program. An upgrade could thus activate a
+//! forgotten value that loses messages, such as a short retention. The first start after an upgrade therefore saves a
+//! list of such risky values (`IgnoredKeys`), and those stay ignored.
 
 use std::path::{Path, PathBuf};
 
@@ -58,7 +60,7 @@ pub struct BrokerSources<'a> {
     pub presets: Vec<(String, String)>,
     /// The user's file, environment and command line.
     pub user: Sources,
-    /// The keys that no source overrides.
+    /// The program's own values that no source overrides.
     pub fixed: Vec<(String, String)>,
     /// Lets the program reject a key and value from a file or an environment variable. Returns the reason and what to
     /// use instead, or `None` to accept.
@@ -68,11 +70,11 @@ pub struct BrokerSources<'a> {
 /// What loading may do with the files of the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StoreAccess {
-    /// The store's folder is not chosen yet.
+    /// Nothing, because the store's folder is not chosen yet.
     None,
-    /// For a check or a listing.
+    /// Read the altered keys and the list of ignored values.
     Read,
-    /// For a broker that is about to open its store.
+    /// Also save that list. For a broker that is about to open its store.
     Write,
 }
 
@@ -183,8 +185,7 @@ impl BrokerSources<'_> {
             .collect())
     }
 
-    /// Whether releases up to 0.1.5 also apply this assignment. If they do not, it may be a forgotten value that has
-    /// never had an effect.
+    /// Whether releases up to 0.1.5 apply this assignment too, so that an upgrade cannot newly activate it.
     fn is_read_by_all_releases(&self, Assignment { layer, setting }: &Assignment) -> bool {
         match layer {
             Layer::Preset | Layer::CommandLine | Layer::Fixed => true,
@@ -195,8 +196,8 @@ impl BrokerSources<'_> {
         }
     }
 
-    /// The configuration without the assignments that earlier releases ignore. The store's path is always taken from
-    /// it.
+    /// The configuration as releases up to 0.1.5 would load it. A value is risky if it endangers messages compared with
+    /// this baseline. The store's path also comes from here.
     fn baseline(&self, assignments: &[Assignment]) -> Result<BrokerConfig, ConfigError> {
         let read = assignments
             .iter()
@@ -221,9 +222,8 @@ impl BrokerSources<'_> {
             return Some("it has no effect in this file: give it at the start, or remove the line");
         }
         if self.is_read_by_all_releases(assignment) {
-            // The upgrade does not affect this assignment, so it applies. The exception is an altered value that is
-            // already listed as ignored. That happens if the store was upgraded under `minimq`, which listed the value,
-            // and is now run by `minimq node`.
+            // The assignment applies, unless it is an altered value that another program has listed as ignored. For
+            // example, the store was upgraded under `minimq`, and is now run by `minimq node`.
             return (is_altered && ignored.contains(key, value)).then_some(upgrade::REASON);
         }
         if let Some(objection) = (self.objection)(key, value) {
