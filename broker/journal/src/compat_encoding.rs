@@ -12,8 +12,8 @@ use crate::change::Change;
 use crate::expiry_change::ExpiryEdit;
 use crate::group_change::{DroppedTopic, Fork, Jumps, LateStart, Seek};
 
-/// The reserved group whose offsets encode `QueueEnds`. A snapshot then deletes this group's offsets again, because an
-/// earlier release would keep them as real offsets.
+/// The reserved group whose offsets encode `QueueEnds`. After writing them, a snapshot deletes this group's offsets,
+/// because an earlier release would keep them as real offsets.
 pub const QUEUE_ENDS_GROUP: &str = "minimq.queueEnds";
 /// Each of these reserved groups stands for one kind of change, which is stored as an `OffsetsDeleted` of that group.
 const LATE_START_GROUP: &str = "minimq.lateStart";

@@ -81,8 +81,8 @@ impl ExpiryEdit {
             [0, rest @ ..] => Some(Self::RetentionPeriods(
                 rest.as_chunks().0.iter().map(period).collect(),
             )),
-            [1, member, rest @ ..] => Some(Self::Corrections {
-                broker_id: *member,
+            [1, broker_id, rest @ ..] => Some(Self::Corrections {
+                broker_id: *broker_id,
                 corrections: Corrections(rest.as_chunks().0.iter().map(correction).collect()),
             }),
             _ => None,

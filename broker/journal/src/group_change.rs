@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-/// A group has offsets in a topic, but no longer subscribes to it. As a change, this sets or removes the table's entry.
+/// A group has offsets in a topic, but no longer subscribes to it. This change sets or removes its entry in the table
+/// of dropped topics.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DroppedTopic {
     pub group: String,
@@ -72,7 +73,7 @@ impl LateStart {
 }
 
 /// An operator has moved a group's offsets in these queues, and the consumers have not taken over the new offsets yet.
-/// As a change, this adds queues to the table's entry, or removes some.
+/// This change adds queues to the table of seeks, or removes some.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Seek {
     pub group: String,
@@ -111,7 +112,8 @@ pub struct Jumps {
     pub queues: Vec<QueueJump>,
 }
 
-/// A jump forwards skips the messages in between. After a jump back, no message from `to` on counts as skipped.
+/// A jump forwards marks the messages in between as skipped, so that they are not reported as consumed. A jump back
+/// clears that mark from `to` on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QueueJump {
     pub queue_id: i32,

@@ -44,8 +44,8 @@ impl Origin {
                 (1, offset << LEVEL_BITS | i64::from(level))
             }
             Self::Timed(offset) => (1, offset << LEVEL_BITS),
-            Self::EndsTransaction(first) => (2, first),
-            Self::ContinuesTransaction(first) => (3, first),
+            Self::EndsTransaction(id) => (2, id),
+            Self::ContinuesTransaction(id) => (3, id),
         };
         !(value << 2 | kind)
     }
@@ -75,8 +75,8 @@ impl Origin {
     pub fn implied_change(self, topic: &str, queue_offset: i64) -> Option<Change> {
         match self {
             // A copied half message takes up a queue offset that identifies no transaction. Ended transactions are
-            // stored as ranges of offsets, so mark this offset as ended; otherwise it would leave a permanent gap
-            // between two ranges.
+            // stored as ranges of offsets, so mark this offset as ended; otherwise it would keep two ranges apart for
+            // ever.
             Self::ContinuesTransaction(_) if topic == name::TRANS_HALF_TOPIC => {
                 Some(Change::TransactionsEnded(queue_offset..queue_offset + 1))
             }
@@ -92,7 +92,7 @@ impl Origin {
                 next: offset + 1,
             }),
             Self::Timed(offset) => Some(Change::timer_done(offset)),
-            Self::EndsTransaction(first) => Some(Change::TransactionsEnded(first..first + 1)),
+            Self::EndsTransaction(id) => Some(Change::TransactionsEnded(id..id + 1)),
             Self::ContinuesTransaction(_) | Self::Journal => None,
         }
     }

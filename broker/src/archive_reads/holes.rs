@@ -1,8 +1,8 @@
 //! Detects holes in the archive. Readers get an error at a hole, so that no message is skipped silently.
 //!
 //! Losses are normally recorded with their queue offsets, so any other gap is a hole. Earlier releases record only the
-//! number of lost messages (*unlocated* losses). For a topic with such losses, `exceeds_recorded_losses` has to judge a
-//! gap by its position and size.
+//! number of lost messages (*unlocated* losses). For a topic with such losses, `exceeds_unlocated_losses` judges a gap
+//! by its position and size.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -63,7 +63,8 @@ impl ArchiveReads {
         Ok(block)
     }
 
-    /// Returns whether `position` is in a hole, and updates [`Self::holes`].
+    /// Returns whether `position` is in a hole, and updates [`Self::holes`], which has the last hole found in each
+    /// topic.
     pub(crate) async fn check_and_record_hole(
         &self,
         topic: &str,
@@ -92,8 +93,9 @@ impl ArchiveReads {
             .unwrap_or_default();
         let offsets = self.offsets(topic_name, position.queue_id);
         let offset = entry.losses.skip_lost(position.queue_id, position.offset);
-        // An offset at or beyond the archive's end is no hole in two cases: archiving is off for the topic, or the
-        // offset was reached by skipping a recorded loss. The reader then continues in the local commit log.
+        // Messages that have left the local log should be archived, so even an offset at or beyond the archive's end
+        // can be a hole. But the reader just continues in the local log if archiving is off for the topic (`hours` is
+        // 0), or if skipping a recorded loss has led to that offset.
         let continues_in_local_log =
             offset >= offsets.end && (entry.hours == 0 || offset > position.offset);
         if continues_in_local_log || offsets.is_empty() || position.offset < offsets.start {
@@ -102,7 +104,7 @@ impl ArchiveReads {
         let topic = self.unexpired(topic_name, &entry.segments);
         if entry.unlocated_losses() > 0 {
             return self
-                .exceeds_recorded_losses(topic, &entry, Hole { offset, ..position })
+                .exceeds_unlocated_losses(topic, &entry, Hole { offset, ..position })
                 .await;
         }
         Ok(self
@@ -117,7 +119,7 @@ impl ArchiveReads {
     /// Two facts are known about those losses: their number, and that they lie below the commit log offset `skipped_to`
     /// (0 if it was not recorded). So a gap is a hole if it begins at or after that offset, or has more messages than
     /// were lost.
-    async fn exceeds_recorded_losses(
+    async fn exceeds_unlocated_losses(
         &self,
         topic: Topic<'_>,
         entry: &ArchivedTopic,
@@ -141,8 +143,9 @@ impl ArchiveReads {
                 Ok(true)
             }
             Some(_) => {
-                // The gap is a hole if it has more messages than were counted as lost. If no message follows the gap,
-                // its size is unknown, and it counts as a hole only if `skipped_to` is 0.
+                // The gap is a hole if it has more messages than the unlocated losses. If no message follows the gap,
+                // its size is unknown. It then counts as a hole only if no `skipped_to` is recorded that could explain
+                // it.
                 let block = reader
                     .block_from(topic, position.queue_id, position.offset)
                     .await?;

@@ -210,8 +210,8 @@ impl Archive for ArchiveReads {
         }
     }
 
-    /// Whether the archive replaces the topic's local messages at this log offset. A restore from a backup drops local
-    /// messages that the archive also has.
+    /// Whether the archive replaces the topic's local messages at this log offset. That is so in the topic's *restored
+    /// range*, whose messages `--restore-archive` has removed from the local queues.
     fn replaces(&self, topic: &str, log_offset: i64) -> bool {
         let restored = self
             .archived

@@ -96,6 +96,7 @@ impl ArchiveReads {
             .await
     }
 
+    /// Whether the topic's unexpired part of the archive begins below `log_offset`.
     pub(crate) fn has_below(&self, topic: &str, log_offset: i64) -> bool {
         let segments = self.archived.segments(topic);
         segments

@@ -10,8 +10,8 @@
 //! * A *found* segment is stored but not listed, and fits into the list. It is added.
 //! * A *missing* segment is listed, but its object is gone. Its messages are recovered from other objects or from the
 //!   commit log, or else recorded as lost.
-//! * An *abandoned* segment was uploaded by the previous owner, and ends beyond the repaired list. It is only noted in
-//!   the manifest.
+//! * An *abandoned* segment was uploaded by the previous owner, and ends beyond the repaired list. The manifest notes
+//!   it, so that a restore prefers the new owner's segments.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,7 +43,7 @@ impl Archiver {
         self.confirm_leading().await?;
         self.run_blocking(move |archiver| archiver.wait_until_readable(log_end))
             .await?;
-        // If this store comes from a backup, record that in the journal first. Only a slave uses the argument.
+        // If this store comes from a backup, record that in the journal first. A master ignores the argument.
         self.run_blocking(|archiver| archiver.record_restore(i64::MAX))
             .await?;
         let has_marker = self.read_marker().await?.is_some();
@@ -54,8 +54,8 @@ impl Archiver {
         if !has_marker && archived_end.is_none() && self.archived.owner().is_none() {
             return Ok(adopted);
         }
-        // The journal does not record this set as the owner, and the segments reach beyond the end of this commit log.
-        // So they come from another log.
+        // If the journal has lost the segment lists, and the segments reach beyond the end of this commit log, they
+        // come from another log.
         if self.is_list_lost() && archived_end > Some(self.log.end()) {
             return Err(Refusal::error(format!(
                 "{place} has segments of another log. To get their messages, stop this broker and run `mqbroker \
@@ -76,7 +76,7 @@ impl Archiver {
                 adopted.skipped_topics.push(topic.clone());
             }
         }
-        // Phase 2: fence the previous owner, and add the segments that were found to the lists.
+        // Phase 2: lock the previous owner out, and add the segments that were found to the lists.
         let is_takeover = !self.has_seen_own_marker();
         let id = self.put_marker().await?;
         let mut missing_by_topic = BTreeMap::new();
@@ -97,8 +97,8 @@ impl Archiver {
         // Record the ownership only now, so that no upload or deletion works from a half-repaired segment list.
         self.write_owner(id, Ownership::Marked).await?;
         self.check_owner().await?;
-        // Phase 3: close the gaps that missing segments have left. First use unlisted objects, as far as they do not
-        // overlap listed segments. Then upload again what the commit log still has. Record the rest as lost.
+        // Phase 3: close the gaps that missing segments have left. First copy the usable part of objects that overlap a
+        // listed segment. Then upload again what the commit log still has. Record the rest as lost.
         for (topic, missing_segments) in missing_by_topic {
             if self.is_in_use(&topic) {
                 // A loss of journal data may have erased each queue's first archived offset. The manifest still has
@@ -138,10 +138,10 @@ impl Archiver {
         ))
     }
 
-    /// Writes the owner marker, which fences any other owner. Returns the owner id to record in the journal.
+    /// Writes the owner marker, which locks any other owner out. Returns the owner id to record in the journal.
     pub(super) async fn put_marker(&self) -> Result<u64, Refusal> {
         // Keep the journal's owner id only if the marker has it. Otherwise choose a new id: if this broker was restored
-        // from a backup, the original broker has the journal's id too, and a marker with that id would not fence it.
+        // from a backup, the original broker has the journal's id too, and a marker with that id would not lock it out.
         let owner = self.archived.owner().filter(|_| self.has_seen_own_marker());
         let id = owner.map_or_else(new_owner_id, |owner| owner.id);
         self.with_timeout(SHORT_TIMEOUT, self.storage()?.create())

@@ -26,8 +26,8 @@ impl Archiver {
         let segments = self.archived.segments(topic);
         let last = segments
             .iter()
-            // A segment with a future timestamp was written under a wrong clock. It is older than the segments after
-            // it, and expires with them.
+            // A segment with a future timestamp was written under a wrong clock. Its age is unknown, so it expires with
+            // the next segment that has a valid time.
             .filter(|segment| segment.last_ms <= ages.now_ms)
             .take_while(|segment| {
                 ages.age_ms(segment.from..segment.to, segment.last_ms) > retention_ms

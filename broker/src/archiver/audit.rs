@@ -29,7 +29,8 @@ pub(super) struct Audit {
     next_due: Option<Instant>,
     /// The damaged objects, and the topics with holes, that the last audit knew of.
     known_faults: BTreeSet<String>,
-    /// Whether [`Archiver::audit_without_archived_topics`] has listed the objects. `backoff` paces its retries.
+    /// Whether [`Archiver::audit_without_archived_topics`] has succeeded. Only that function uses this field and
+    /// `backoff`.
     has_listed: bool,
     backoff: Backoff,
 }
@@ -68,7 +69,7 @@ impl Archiver {
         let delay = if failures.is_empty() {
             AUDIT_INTERVAL
         } else {
-            // Probe the storage by reading its owner id. If the whole storage is down, `?` returns before a backoff is
+            // Probe the storage by reading its owner id. If the whole storage is down, `?` returns before `next_due` is
             // set, so that the audit runs as soon as the outage ends.
             self.check_owner().await?;
             (started.elapsed() * BACKOFF_FACTOR).clamp(MIN_BACKOFF, AUDIT_INTERVAL)
@@ -110,8 +111,9 @@ impl Archiver {
         }
     }
 
-    /// Records the topics that have only a manifest in the archive, and do not exist at this broker. Such a topic may
-    /// have been deleted during an outage of the archive. The expiry task then writes the deletion into its manifest.
+    /// Records the topics that do not exist at this broker, but have a manifest and no segments. They appear in
+    /// `topics` with an empty list. Such a topic may have been deleted during an outage of the archive. The expiry task
+    /// then writes the deletion into its manifest.
     ///
     /// A topic that still has segments is left alone: the store may come from a backup taken before the topic was
     /// created.

@@ -92,9 +92,9 @@ impl Archiver {
         Ok((backlog.first_log_offset < dispatched).then_some(backlog))
     }
 
-    /// A cursor at a queue's first entry at or after `log_offset`. A filler normally stands for a lost message, so the
-    /// cursor stops at it. But a slave also writes fillers for messages that were restored from the archive, so fillers
-    /// at archived offsets are skipped.
+    /// A cursor at a queue's first entry at or after `log_offset`. It may start at a filler, which normally stands for
+    /// a lost message. But it starts after fillers at archived offsets, because a slave writes those for messages that
+    /// were restored from the archive.
     pub(super) fn cursor_at(
         &self,
         queue: Arc<ConsumeQueue>,

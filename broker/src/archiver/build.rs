@@ -24,6 +24,7 @@ pub(super) struct BuiltSegment {
     pub(super) log_range: Range<i64>,
     /// `None` if all records in the range are damaged.
     pub(super) segment: Option<Segment>,
+    /// The object's bytes, in pieces.
     pub(super) parts: Vec<Bytes>,
     /// The offset range of each queue that has messages in the segment.
     pub(super) queues: Vec<(i32, Range<i64>)>,
@@ -36,6 +37,7 @@ struct QueueBuffer {
     cursor: QueueCursor,
     offsets: Range<i64>,
     records: Vec<u8>,
+    /// The length of each record in `records`.
     lengths: Vec<usize>,
     /// The queue offset after the last intact record.
     intact_end: i64,

@@ -39,9 +39,11 @@ impl Archiver {
                 self.retain_job_errors(Job::Expiry, |_| false);
                 self.retain_job_errors(Job::Deletion, |_| false);
             } else if self.state.lock().last_failure.is_none() {
-                // The order matters. Deleting an object also erases the last trace of its segment from the journal, so
-                // the manifest must record the retirement first. Hence the retired segments are collected before
-                // `expire` saves the manifests, and only the collected ones are deleted.
+                // Expiry runs only while the upload loop's rounds succeed, which shows that the storage is reachable.
+                //
+                // Deleting an object also erases its segment from the journal, so the manifest must record the
+                // retirement first. Hence the retired segments are collected before `expire` saves the manifests, and
+                // only those are deleted.
                 self.collect_deletion_batches(&mut deletions);
                 // Cache the manifests of deleted topics too, so that `expire` records the deletion in them.
                 self.load_stray_manifests().await;
@@ -79,7 +81,7 @@ impl Archiver {
         if !cached.is_current(self.log.tables()) {
             self.save_manifest(topic, cached).await?;
         }
-        // The journal has no entry for the topic any more, so stop maintaining its manifest.
+        // The topic was already out of use before the save above, and now has no entry, so its manifest is final.
         if !is_in_use && self.archived.with_entry(topic, |_| ()).is_none() {
             manifests.0.remove(topic);
         }
@@ -97,9 +99,9 @@ impl Archiver {
             self.log.tables().low_watermarks.log_offset(topic),
         );
         // Each key is a segment's end log offset. Its value says for how long all segments up to that offset have been
-        // expired. For example, with {100: 25 h, 300: 2 h} and a grace period of 24 h, the result is 100. First drop
-        // the entries of segments that were retired or recovered.
+        // expired. With {100: 25 h, 300: 2 h} and a grace period of 24 h, this function returns 100.
         let expired_for = &mut cached.manifest.expired;
+        // Forget the segments that were retired or recovered.
         expired_for.retain(|end, _| {
             expired
                 .binary_search_by_key(end, |segment| segment.to)
@@ -137,8 +139,8 @@ impl Archiver {
         topics
     }
 
-    /// Initializes the purge watermark of each newly archived topic to its current low watermark. Messages that expire
-    /// later lie above the purge watermark, and so are recoverable.
+    /// Initializes the purge watermark of each newly archived topic to its current low watermark. Without a purge
+    /// watermark, all expired messages would count as purged, and could not be recovered.
     pub(super) fn init_purge_watermarks(&self) -> Result<(), Refusal> {
         let mut writer = self.log.writer()?;
         for topic in self.topics_without_purge_watermark() {

@@ -66,7 +66,8 @@ impl RetentionHold {
     /// Recomputes the offset from which the log is retained, normally that of the oldest message in any backlog. Called
     /// periodically.
     ///
-    /// `expects_journal` is true on a slave whose master writes a journal.
+    /// `expects_journal` is true on a slave that gets its tables from its master's journal. Not every master writes
+    /// one.
     pub(crate) async fn advance(&mut self, expects_journal: bool) {
         // A store restored from a backup may share its archive with the broker that was backed up. Keep trying to
         // record the restore in the journal, so that all replicas know of it. `Ok(true)` means done.
@@ -176,7 +177,8 @@ impl Archiver {
         let mut backlogs = BTreeMap::new();
         let mut needed = dispatched;
         for topic in topics {
-            // On failure the next scan tries again. Meanwhile this broker retains its log by its local settings.
+            // On failure the next scan tries again. Until then, `long_retention_hours` below still retains the log for
+            // the topic.
             let _ = self.record_retention_hours(&topic);
             if !owns_archive {
                 // This broker has not found its own owner id in the archive, so it may be unable to read the segments
@@ -204,6 +206,7 @@ impl Archiver {
         needed
     }
 
+    /// The topic's effective retention, if it exceeds the commit log's.
     fn long_retention_hours(&self, topic: &str) -> Option<i64> {
         Some(self.retention_hours(topic))
             .filter(|hours| *hours > self.config.get().store.file_reserved_time)
@@ -229,9 +232,9 @@ impl Archiver {
     fn hours_to_record(&self, topic: &str) -> Option<i64> {
         let tables = self.log.tables();
         let recorded = tables.recorded_retention_hours(topic);
-        // Record the topic's retention if it exceeds this broker's log retention. Otherwise this broker does not need
-        // the archive, but a future master with a shorter log retention may, and 0 would erase the time that it must
-        // honour. So record 0 only if the topic's own `reserve.time` attribute is at least the recorded time.
+        // A topic that needs the archive records its retention time. For any other topic, 0 would erase the recorded
+        // time, which a future master with a shorter log retention must still honour. So record 0 only if the topic's
+        // own `reserve.time` keeps messages at least as long.
         let attribute_covers_recorded =
             topic_retention_hours(&tables.topics.entry(topic)?) >= Some(recorded);
         self.long_retention_hours(topic)

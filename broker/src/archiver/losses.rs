@@ -38,9 +38,8 @@ pub(super) fn lost_among(losses: &Losses, queues: &[(i32, Range<i64>)]) -> Vec<Q
 /// The offsets that are recorded as lost, but whose messages are in the segment `found`.
 ///
 /// A segment may itself lack some offsets of its range, so covering a lost offset does not prove that it has the
-/// message. The lost offsets count as regained only if the segment has more messages than its other offsets account
-/// for. For example, if a segment covers 0..100, of which 10 are recorded as lost, and has only 90 messages, it has
-/// none of the lost ones.
+/// message. The lost offsets count as regained only if the segment has more messages than offsets that are not lost.
+/// For example, if a segment covers 0..100, of which 10 are recorded as lost, it must have more than 90 messages.
 pub(super) fn regained_by(losses: &Losses, found: &Description) -> Vec<QueueRange> {
     let not_lost = found
         .queues
@@ -123,12 +122,11 @@ impl Archiver {
         Ok(())
     }
 
-    /// A queue's first archived offset according to the manifest. If the manifest does not list the queue, one of these
-    /// is true:
+    /// A queue's first archived offset according to the manifest.
     ///
-    /// - None of the messages that have left the local log were archived. The queue starts with its local messages.
-    /// - Some of those messages were archived after the manifest was written. Unless that can be ruled out, the result
-    ///   is the earliest possible start: the low watermark.
+    /// A queue that the manifest does not list may have been archived after the manifest was written. The result is
+    /// then the earliest possible start, the low watermark. If none of the messages that have left the local log
+    /// can have been archived, the result is the queue's first local offset.
     fn start_from_manifest(&self, topic: &str, queue_id: i32, manifest: &TopicManifest) -> i64 {
         let low_watermark = manifest.low_watermark.first_offset(queue_id);
         if let Some(offsets) = manifest.queues.get(&queue_id) {
@@ -143,7 +141,7 @@ impl Archiver {
         let Some(queue) = self.store.queues().get(topic, queue_id) else {
             return low_watermark;
         };
-        // All deleted messages of this queue lay below this log offset.
+        // The queue's messages that have left the local log all lay below this log offset.
         let deleted_below = match queue.physical_end() {
             // A queue whose files have expired no longer knows where its last message was.
             0 => log_start,
@@ -194,8 +192,8 @@ impl Archiver {
                 starts,
             )
             .await?;
-        // Messages in holes are new losses. The gaps that readers already skip may be unlocated losses, which
-        // `entry.lost` already counts. So add only those skipped messages that exceed the number of unlocated losses.
+        // Messages in holes are new losses. Those in `tally.skipped` are new only beyond the number of unlocated
+        // losses, which `entry.lost` already includes.
         let total = entry.lost + tally.in_holes + (tally.skipped - entry.unlocated_losses()).max(0);
         let edits = loss_edits(&tally.ranges, entry.skipped_to.max(tally.log_end), total);
         // Write the edits only if the topic still exists and its segments are unchanged.

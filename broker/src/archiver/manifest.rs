@@ -1,5 +1,5 @@
 //! Keeps each topic's manifest in step with the master's tables. The expiry task does that regularly, and
-//! `persist_removal` does it on demand.
+//! `persist_removal` does it at once after a purge or a topic's deletion.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -84,9 +84,9 @@ impl Archiver {
             .map_err(timed_out)?
     }
 
-    /// Loads the *stray* manifests that the periodic audit of the archive has found: those of deleted topics without
-    /// segments. If the archive was down during the deletion, the manifest still has the topic's settings. Such a
-    /// manifest stays in the cache, where the expiry task finds it and records the deletion.
+    /// Loads the *stray* manifests that the audit has found: those of deleted topics without segments. A manifest that
+    /// still has the topic's settings has missed the deletion, as during an outage. Only those manifests stay in the
+    /// cache, where the expiry task finds them and records the deletion.
     pub(super) async fn load_stray_manifests(&self) {
         let topics = self.state.lock().stray_manifests.clone();
         for topic in topics {
@@ -136,8 +136,8 @@ impl Archiver {
         cached: &mut CachedManifest,
     ) -> Result<(), Refusal> {
         cached.saved_revisions = None;
-        // If the tables have lost the queues' first archived offsets, recover them from the manifest before it is
-        // overwritten.
+        // If the queues' first archived offsets were lost with journal records, recover them from the manifest before
+        // it is overwritten.
         self.find_unknown_starts(topic, &cached.manifest).await?;
         let revisions = Revisions::of(self.log.tables());
         self.update_manifest(topic, &mut cached.manifest);
@@ -165,8 +165,8 @@ impl Archiver {
         manifest.purged = entry
             .purged
             .unwrap_or_else(|| manifest.low_watermark.clone());
-        // Compute `gone_below`, the log offset below which a restore ignores segments. It covers purged messages, and
-        // the retired segments before the first listed one.
+        // A restore ignores the segments below the log offset `gone_below`. Raise it past the retired segments that
+        // precede the first listed one.
         let first_listed = entry
             .segments
             .first()
@@ -175,8 +175,8 @@ impl Archiver {
         let gone = ends
             .filter(|end| *end <= first_listed)
             .fold(manifest.gone_below, i64::max);
-        // Cap `gone_below` at the first listed segment: its old value may come from a previous owner of the archive,
-        // whose log went further.
+        // Raise `gone_below` past the purged messages too, but cap it at the first listed segment. The stored
+        // `gone_below` may come from a previous owner of the archive, whose log went further.
         manifest.gone_below = gone.max(manifest.purged.below).min(first_listed);
         // Record the first and the last unexpired segment. A lost segment normally shows as a gap between its
         // neighbours, but these two lack a neighbour on one side.

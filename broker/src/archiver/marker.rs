@@ -1,6 +1,6 @@
 //! Checks that the archive belongs to this broker set. The marker and the set's journal hold the same random owner id.
-//! This distinguishes an unmounted or unshared folder from an empty archive, and keeps a second broker of the same name
-//! from writing.
+//! So a folder that is not mounted, or not shared by all members, is not mistaken for an empty archive. The id also
+//! keeps a second broker of the same name from writing.
 //!
 //! The journal also records the `Ownership`: `Claimed` (the id is chosen, but the marker may not exist yet), `Marked`
 //! (the marker is written), or `Restored` (this store comes from a backup, and the original broker may still use the
@@ -66,8 +66,9 @@ impl Archiver {
         is_restored || marker.is_some() && marker != owner.map(|owner| owner.id)
     }
 
-    /// Whether this store was restored from a backup and may only read the archive, while no log file waits for an
-    /// upload. That is the normal state when an operator opens a backup to rescue messages, or to practise a restore.
+    /// Whether this store comes from a backup, and so may only read the archive, but no log file piles up for lack of
+    /// an upload. That is harmless, and normal when an operator opens a backup to rescue messages or to practise a
+    /// restore.
     pub(crate) fn only_reads_without_harm(&self) -> bool {
         let owner = self.archived.owner();
         let state = self.state.lock();
@@ -83,8 +84,8 @@ impl Archiver {
             .archived
             .owner()
             .is_some_and(|owner| owner.ownership == Ownership::Marked);
-        // A new store reads the marker only once it has something to archive, so the cached value may be missing. Read
-        // it now.
+        // `awaits_adoption` relies on the last read of the marker. A new store reads it only once it has something to
+        // archive, so read it now.
         if self.storage.is_some() && !is_marked {
             let Ok(Ok(_)) = timeout(timeout_duration, self.read_marker()).await else {
                 return true;
@@ -188,7 +189,8 @@ impl Archiver {
 
     /// If the flag file shows that this store was restored from a backup, records the restore in the journal, and
     /// removes the file. All later replicas and masters then know of the restore. `restored_end` is the end of the log
-    /// at startup. Returns `true` when done, and `false` if it must be called again later. Blocks on disk I/O.
+    /// at startup, by which a slave recognises its master's new records. Returns `true` when done, and `false` if it
+    /// must be called again later. Blocks on disk I/O.
     pub(super) fn record_restore(&self, restored_end: i64) -> Result<bool, Refusal> {
         let file = self.restored_file();
         if !file.exists() {
@@ -196,8 +198,9 @@ impl Archiver {
         }
         if let Some(owner) = self.archived.owner() {
             if self.config.get().is_slave() {
-                // The backup may just have been used to set up a new slave of a running set. The master's journal then
-                // has the true ownership. Keep the flag file until a journal record has arrived from that master.
+                // A slave records nothing: the backup may just have been used to set it up for a running set, whose
+                // master's journal has the true ownership. Keep the flag file until a journal record has arrived from
+                // that master.
                 if self.log.journal.last_record() < Some(restored_end) {
                     return Ok(false);
                 }

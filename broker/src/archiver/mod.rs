@@ -1,6 +1,6 @@
 //! Copies topics with a longer retention than the commit log's to the archive, and retains the log until that is done.
-//! Only the master changes the archive. Every member measures the backlogs, retains its log and checks the marker.
-//! Start reading at `rounds.rs`.
+//! Only the master changes the archive. Every member retains its own log. Start reading at `rounds.rs`, which has the
+//! upload loop. One pass of that loop is a *round*.
 //!
 //! A crash or a failover may interrupt the work anywhere, so its order is fixed. An object is complete before the
 //! journal lists it. Log files and objects are deleted only after the journal record that makes them unneeded is on
@@ -15,7 +15,8 @@
 //! - The *marker* is an object with the id of the archive's *owner*, the only broker set that may write there. An
 //!   operator makes a set the owner by *adopting* the archive (`adopt.rs`).
 //! - Expired messages can be recovered during a *grace period*, unless they lie below the topic's *purge watermark*.
-//! - A *fault* is a hole, or a missing or damaged segment.
+//! - A topic is *in use* if it is being archived, or still has listed segments. A *fault* is a hole, or a missing or
+//!   damaged segment.
 //! - The *cleaner* is the part of the store that deletes old log files.
 
 mod adopt;
@@ -71,6 +72,7 @@ const SHORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time limit for a listing, or for reading a whole segment.
 const LONG_TIMEOUT: Duration = Duration::from_secs(300);
 
+/// Each segment has an index, which is read to learn its queue offsets.
 const MAX_CONCURRENT_INDEX_READS: usize = 16;
 /// Cache size of the temporary readers that check objects, bypassing the consumers' cache.
 const CHECK_CACHE_BYTES: usize = 4 << 20;
@@ -83,7 +85,8 @@ pub(crate) struct Archiver {
     pub(crate) archived: Arc<ArchiveTable>,
     pub(crate) storage: Option<Storage>,
     pub(crate) stopping: CancellationToken,
-    /// Held while objects and the segment list are changed, so that an upload in flight is not mistaken for an orphan.
+    /// Held while objects and the segment list are changed, so that an upload in flight is not deleted as an unlisted
+    /// object.
     pub(crate) write_lock: tokio::sync::Mutex<()>,
     pub(crate) reads: Arc<ArchiveReads>,
     /// Expiry holds this lock while it works on a topic. Lock order: after `write_lock`.
@@ -101,10 +104,10 @@ pub(crate) struct ArchiverState {
     marker_owner_id: Option<u64>,
     /// When the marker was last read, and the owner in the journal at that time.
     marker_read: Option<(Instant, Option<ArchiveOwner>)>,
-    /// Why the last round has failed.
+    /// Why the last round of the upload loop has failed.
     last_failure: Option<String>,
     failure_count: u64,
-    /// The errors of jobs that fail for a single topic, by job and topic. They delay no other topic.
+    /// The errors of work that has failed for a single topic, such as its upload. They delay no other topic.
     topic_errors: BTreeMap<(rounds::Job, String), String>,
     /// By object name: the topic and the segment of each object that failed its last verification.
     damaged_segments: BTreeMap<String, (String, Segment)>,

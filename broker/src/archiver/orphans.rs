@@ -1,7 +1,7 @@
 //! Implements `mqadmin archive orphans`, which finds and optionally deletes unneeded objects in the archive.
 //!
 //! An *orphan* is an unlisted object that is safe to delete: a broker's leftover temporary file, or a segment without
-//! needed messages. A message is not needed if it is permanently removed, or is also in a listed segment.
+//! needed messages. A message is not needed if it can no longer be recovered, or is also in a listed segment.
 
 use std::collections::HashSet;
 use std::io;
@@ -44,7 +44,7 @@ impl Archiver {
         // Keep uploads and expiry from changing the archive meanwhile.
         let _write_guard = self.write_lock.lock().await;
         let _expiry_guard = self.manifests.lock().await;
-        let listed_names = self.listed_object_names();
+        let known_names = self.known_object_names();
         let mut objects = self.with_timeout(LONG_TIMEOUT, storage.list("")).await?;
         if remove && !objects.is_empty() {
             // With an outdated segment list, segments in use would be deleted. So check that this broker still owns the
@@ -53,7 +53,7 @@ impl Archiver {
             self.confirm_leading().await?;
         }
         objects.retain(|object| {
-            !listed_names.contains(&object.name) && !is_marker_or_manifest(&object.name)
+            !known_names.contains(&object.name) && !is_marker_or_manifest(&object.name)
         });
         let mut manifests = ManifestCache::default();
         let mut report = ArchiveOrphans::default();
@@ -96,7 +96,7 @@ impl Archiver {
     }
 
     /// The object names of the listed and the retired segments.
-    fn listed_object_names(&self) -> HashSet<String> {
+    fn known_object_names(&self) -> HashSet<String> {
         let mut known = HashSet::new();
         for topic in self.archived.topics() {
             let entry = self.entry(&topic);

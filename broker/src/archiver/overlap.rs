@@ -1,8 +1,8 @@
-//! Recovers messages from a lost segment that has come back, but overlaps a listed one. Listed segments must not
+//! Recovers messages from a missing segment that has come back, but overlaps a listed one. Listed segments must not
 //! overlap.
 //!
-//! Suppose that segment 100..300 is lost while the commit log still has 200..300, so the broker uploads that part
-//! again. If the lost object is then restored, it overlaps the new upload and cannot rejoin the list. Instead, its
+//! Suppose that segment 100..300 goes missing while the commit log still has 200..300, so the broker uploads that part
+//! again. If the missing object is then restored, it overlaps the new upload and cannot rejoin the list. Instead, its
 //! prefix 100..200 is copied into a new segment.
 
 use std::sync::Arc;

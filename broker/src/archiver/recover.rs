@@ -18,8 +18,9 @@ use super::{Archiver, CHECK_CACHE_BYTES, HOUR_MS, SHORT_TIMEOUT, write_edits};
 const MARGIN_HOURS: i64 = 24;
 
 impl Archiver {
-    /// Recovers the expired messages that are within the topic's retention time. Older messages would expire again. If
-    /// given, `hours` raises the retention time first.
+    /// Recovers the messages that expired under a shorter retention time than the topic has now. Messages that are too
+    /// old for the new retention time stay hidden, since they would expire again. If given, `hours` raises the
+    /// retention time first.
     pub(crate) async fn recover(
         self: &Arc<Self>,
         topic: &str,
@@ -78,6 +79,7 @@ impl Archiver {
                     archiver.lower_watermark(&name, &entry, &watermark, &lowered)
                 })
                 .await?;
+                // Save again, now with the lowered watermark.
                 self.save_manifest(topic, cached).await?;
                 // Messages that expired before their upload leave gaps between segments. Upload those that the commit
                 // log still has.
@@ -125,8 +127,8 @@ impl Archiver {
                 name,
                 segments: std::slice::from_ref(segment),
             };
-            // Each queue restarts at its first message since `since_ms`, but not before its first archived or unpurged
-            // message, and not after its current start.
+            // Move each queue's start back to its first message since `since_ms`, but never to a message that is purged
+            // or was not archived.
             for (id, first) in &mut watermark.first_offsets {
                 let since = self
                     .with_timeout(SHORT_TIMEOUT, reader.first_since(topic, *id, since_ms))
@@ -169,6 +171,7 @@ impl Archiver {
         self.clock.now_ms().saturating_sub(stored_ms).max(0) / HOUR_MS + 1 + MARGIN_HOURS
     }
 
+    /// Does nothing if the topic does not exist, or already keeps its messages that long.
     pub(super) async fn raise_retention(
         self: &Arc<Self>,
         topic: &str,

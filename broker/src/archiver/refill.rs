@@ -15,21 +15,21 @@ use super::relist::{precedes, widen_ranges};
 use super::{Archiver, write_edits};
 
 impl Archiver {
-    /// Walks a topic's segments in log order, and archives any messages in the gap before each. It then rebuilds the
-    /// segment if it is in `lost` (listed, but missing or damaged), or no longer fits its new predecessor. The caller
-    /// must hold `write_lock`.
+    /// Walks a topic's segments in log order, and archives any messages in the gap before each. Rebuilds a segment if
+    /// it is in `faulty` (listed, but missing or damaged), or if its queue offsets do not continue those of a segment
+    /// just uploaded before it. The caller must hold `write_lock`.
     pub(super) async fn refill(
         self: &Arc<Self>,
         topic: &str,
-        lost: &[Segment],
+        faulty: &[Segment],
     ) -> Result<(), Refusal> {
         let entry = self.entry(topic);
         let low_watermark = self.log.tables().low_watermarks.log_offset(topic);
         // Segments can be rebuilt only from the part of the log that is unexpired, still on disk, and indexed by the
-        // consume queues. A restore from the archive drops the queue entries up to `restored_end`.
-        let restored_end = entry.restored.map_or(0, |log_range| log_range.end);
+        // consume queues. A restore from the archive drops the topic's earlier queue entries.
+        let dropped_below = entry.restored.map_or(0, |log_range| log_range.end);
         let rebuildable = low_watermark
-            .max(restored_end)
+            .max(dropped_below)
             .max(self.store.log().min_offset().get())..self.log.end();
         let mut position = rebuildable.start;
         // The segment just uploaded, if it directly precedes the current one.
@@ -64,7 +64,7 @@ impl Archiver {
             // A replacement must have all unexpired messages of the segment, so the log must still have that whole
             // range.
             let log_range = segment.from.max(low_watermark)..segment.to;
-            if (is_stale || lost.contains(segment))
+            if (is_stale || faulty.contains(segment))
                 && rebuildable.start <= log_range.start
                 && log_range.end <= rebuildable.end
             {
