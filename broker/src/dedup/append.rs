@@ -320,8 +320,8 @@ impl Appending<'_, '_> {
                 Ok(first) => self
                     .skipped
                     .extend(first.map(|first| (index, Skip::Duplicate(first)))),
-                // The record could not be read. Refuse all remaining sends to this topic, since each of their reads
-                // might fail just as slowly.
+                // It is not known yet whether the matching timer was recalled. Refuse all remaining sends to this
+                // topic, since each of their checks might fail just as slowly.
                 Err(refusal) => {
                     let topic = candidate.identity.topic;
                     return self.refuse(&refusal, |other| {

@@ -131,8 +131,8 @@ impl Dedup {
             return Ok(false);
         }
         match self.waiting.is_recalled(record, identity.topic) {
-            // As an exception, refuse the send if the answer is unknown only because the slaves or the key index lag,
-            // so that the producer retries when they have caught up.
+            // As an exception, refuse the send if the check has failed only because the slaves or the key index lag, so
+            // that the producer retries when they have caught up.
             Err(refusal) if refusal.kind == Some(RefusalKind::TooFewInSync) => Err(refusal),
             recalled => Ok(recalled.unwrap_or(true)),
         }

@@ -1,6 +1,8 @@
-//! Answers a pull with no messages, and sends the consumer to the master. The answer names the offset to pull next. A
-//! slave whose queues are outdated names the consumer's own offset. A master uses the same answer to name the target of
-//! a seek.
+//! Answers a pull with no messages. The answer tells the consumer to pull from the master next, and at which offset. It
+//! has two uses:
+//!
+//! - A slave whose queues are outdated sends the consumer away, with its offset unchanged.
+//! - A master moves the consumer to the target of a seek.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,8 +19,8 @@ use super::{Pulls, status_name};
 /// The delay before the empty response. A consumer with a stale route may take this broker for the master and pull from
 /// it again at once, which without a delay would be a busy loop.
 const RESPONSE_DELAY: Duration = Duration::from_millis(50);
-/// The delay before an answer with a seek's target. The broker also notifies a push consumer of the seek. If this
-/// answer came before that notice, the consumer would get the messages at the target twice.
+/// The delay before an answer with a seek's target. A push consumer also gets a separate notice of the seek, which
+/// should arrive first. Otherwise the consumer would move to the target twice, and get the messages there twice.
 const SEEK_DELAY: Duration = Duration::from_secs(1);
 
 impl PullPlan {
@@ -33,6 +35,7 @@ impl PullPlan {
         self.redirect_to_master(&pulls, responder);
     }
 
+    /// Answers with `offset`, the target of a seek.
     pub(crate) async fn suggest_offset(
         mut self,
         pulls: Arc<Pulls>,

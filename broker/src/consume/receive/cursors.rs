@@ -13,7 +13,7 @@ use super::read::read_refusal;
 use super::worker_state::GroupWorker;
 
 impl GroupWorker {
-    /// Initializes each of the topic's `count` queues if it has no POP state, or if its state does not match the
+    /// Initializes each of the topic's `count` queues if it has no in-flight state, or if that state does not match the
     /// group's committed offset.
     pub(super) fn init_new_queues(&self, count: i32, start: &Start) -> Result<(), Refusal> {
         let service = &self.service;
@@ -70,8 +70,8 @@ impl GroupWorker {
         Ok(ids)
     }
 
-    /// Initializes queues of one topic, unless that topic's POP state has changed since `version`. A queue starts at
-    /// the group's committed offset, if there is one.
+    /// Initializes queues of one topic, unless that topic's in-flight state has changed since `version`. A queue starts
+    /// at the group's committed offset, if there is one.
     fn init_queues(&self, ids: Vec<QueueRef>, version: u64, start: &Start) -> Result<(), Refusal> {
         let Some((topic, _)) = ids.first().map(|id| self.topic_and_queue_id(*id)) else {
             return Ok(());
@@ -94,12 +94,11 @@ impl GroupWorker {
             .map(drop)
     }
 
-    /// Where the group begins in a queue in which it has no offset.
+    /// Where the group begins in a queue in which it has no offset: at the requested start, or at the group's default
+    /// start if that is earlier. Records the messages before that offset as skipped.
     fn initial_offset(&self, id: QueueRef, start: &Start) -> Result<i64, Refusal> {
         let (topic, queue_id) = self.topic_and_queue_id(id);
-        // `latest` is the start that the request asks for. If `exact_start_offset` chooses an earlier start for a new
-        // group, the group begins there instead.
-        let latest = match start {
+        let requested = match start {
             Start::Beginning => 0,
             Start::End => i64::MAX,
             // A queue that is not listed in `ends` was added after the consumer started, so it is read from its
@@ -107,14 +106,14 @@ impl GroupWorker {
             Start::InitialEndOffsets(ends) => ends.get(queue_id as usize).copied().unwrap_or(0),
         };
         let first = self.readable_offsets(id).start;
-        if latest <= first {
+        if requested <= first {
             return Ok(first);
         }
         let positions = &self.service.positions;
         let default_start =
             may_block(|| positions.exact_start_offset(&self.group, topic, queue_id))
                 .map_err(|error| read_refusal(topic, queue_id, &error))?;
-        let start = default_start.min(latest);
+        let start = default_start.min(requested);
         positions.record_receiving_start(GroupQueue::new(&self.group, topic, queue_id), start)?;
         Ok(start)
     }

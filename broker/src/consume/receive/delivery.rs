@@ -50,6 +50,7 @@ pub(super) struct Delivery {
     /// The steps for the messages that the search examined but did not select.
     pub(super) steps: PlannedSteps,
     pub(super) preconditions: Vec<Precondition>,
+    /// How many messages become pending, and so count against the in-flight limit.
     pub(super) newly_pending: i64,
     /// The number of new messages left in the searched queues.
     pub(super) remaining: i64,

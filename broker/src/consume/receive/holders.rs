@@ -1,4 +1,5 @@
-//! Tracks holders, and releases their messages for redelivery when they leave or die.
+//! Tracks the holders, the consumers whose messages the broker keeps invisible by renewals. When one leaves or dies,
+//! its messages are released for redelivery.
 
 use minimq_common::acl::internal::Rights;
 
@@ -41,6 +42,7 @@ impl GroupWorker {
             if std::mem::replace(&mut holder.activity_counter, activity) != activity {
                 holder.last_active_ms = now_ms;
             }
+            // `None` means that the connection is closed.
             if activity.is_none() || now_ms - holder.last_active_ms > LIVENESS_TIMEOUT_MS {
                 dead.push(*holder_id);
             }
@@ -50,8 +52,8 @@ impl GroupWorker {
         }
     }
 
-    /// Schedules a holder's messages for redelivery. If the journal write fails, they are redelivered when their last
-    /// renewal ends.
+    /// Schedules a holder's messages for redelivery. If the journal write fails, they are redelivered when their
+    /// invisible time ends.
     pub(super) fn release(&mut self, holder_id: u32, departure: Departure) {
         if self.holders.remove(&holder_id).is_none() {
             return;

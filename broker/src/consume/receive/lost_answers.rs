@@ -1,9 +1,9 @@
-//! Requeues the messages of answers that have not reached their consumer. Their renewal stops, and the delivery does
-//! not count as an attempt.
+//! Requeues the messages of answers that have not reached their consumer. The broker stops keeping the messages
+//! invisible by renewals, and the lost delivery does not count as an attempt.
 //!
 //! An answer counts as lost if:
 //!
-//! - the consumer retries its request, which the broker recognises by the repeated attempt id;
+//! - the consumer repeats its request, which the broker recognises by the request's `attempt_id`;
 //! - a proxy disconnects or hangs before it reports that it has forwarded the answer; or
 //! - the broker withholds an answer with ordered messages, because it could not record their delivery durably.
 
@@ -56,8 +56,8 @@ impl GroupWorker {
         self.answers.at_proxies = at_proxies;
     }
 
-    /// The messages of an answer that have not been acknowledged, delayed, returned or redelivered since, each with its
-    /// in-flight state.
+    /// The messages of an answer that have not been settled, requeued or redelivered since, each with its in-flight
+    /// state.
     fn unsettled_messages(
         &self,
         answer: &Answer,
@@ -69,8 +69,8 @@ impl GroupWorker {
                 let state = self.with_queue(QueueRef::from_wire(queue_id), |queue| {
                     queue.pending_at(offset)
                 })??;
-                // The message is still hidden if it has a holder or its due time is unchanged. A delivery time other
-                // than the answer's means that it has been redelivered since.
+                // The message is still hidden if the broker renews it for a holder, or if its due time is unchanged. A
+                // delivery time other than the answer's means that it has been redelivered since.
                 let is_still_invisible = state.holder != 0 || Some(state.due_ms) == answer.due_ms;
                 (state.delivered_ms == answer.pop_ms && is_still_invisible)
                     .then_some(((queue_id, offset), state))

@@ -1,8 +1,8 @@
 //! Reads messages for a worker, from the commit log or from the archive.
 //!
-//! A read never blocks on the archive, because a proxy treats a broker that answers a poll late as failed. The read
-//! only starts the download. The worker goes on serving other queues, acknowledgements and timeouts, and waits only
-//! briefly for the download between two searches.
+//! A read never blocks on the archive, because a proxy treats a broker that answers a poll late as failed. The store
+//! only starts the download, and returns `WouldBlock`. The worker goes on serving other queues, acknowledgements and
+//! timeouts, and waits only briefly for the download between two searches.
 
 use std::fmt;
 use std::time::Duration;
@@ -65,6 +65,7 @@ impl GroupWorker {
             Err(ReadError::WouldBlock)
                 if TieredQueue::of(&self.service.store, topic, queue_id).needs_archive(offset) =>
             {
+                // `record_attempt` returns false once this read has waited too long.
                 if self.archive_loads.lock().record_attempt((id, offset)) {
                     return Ok(None);
                 }

@@ -10,8 +10,8 @@ use super::settlement::DeliveryHandle;
 
 pub(super) const MAX_ATTEMPT_IDS: usize = 1024;
 
-/// A proxy that has not forwarded an answer within this time is assumed to hang. A working proxy disconnects a client
-/// that leaves an answer unread for two minutes.
+/// A proxy that has not forwarded an answer within this time is assumed to hang. A slow client cannot be the cause,
+/// since a working proxy disconnects a client that leaves an answer unread for two minutes.
 pub(super) const FORWARD_TIMEOUT_MS: i64 = 150_000;
 
 /// A queue id and an offset.

@@ -64,8 +64,8 @@ impl ReceiveService {
         })
     }
 
-    /// Moves a POP group to `targets` by writing `steps`, each with its queue id, and wakes the topic's workers.
-    /// Returns the commit log offset at which the written changes end.
+    /// Moves a POP group to the offsets `targets` by writing `steps`, each with its queue id, and wakes the topic's
+    /// workers. Returns the commit log offset at which the written changes end.
     pub(crate) fn move_pop_position(
         &self,
         group: &str,

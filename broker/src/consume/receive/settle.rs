@@ -1,4 +1,4 @@
-//! Settles received messages.
+//! Settles received messages: acknowledges, delays or retries them.
 //!
 //! A batch of requests is settled optimistically:
 //!

@@ -39,7 +39,7 @@ pub(crate) struct SettleResult {
     pub(crate) stale: usize,
     /// The number of handles that match no known delivery.
     pub(crate) unknown: usize,
-    /// After `Settlement::Delay`: the times for the message's new receipt handle.
+    /// After a delay or a retry: the times for the message's new receipt handle.
     pub(crate) renewed: RenewedTimes,
 }
 

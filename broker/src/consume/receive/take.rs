@@ -25,6 +25,7 @@ pub(super) enum TakeOutcome {
     Nothing,
 }
 
+/// What the searches of one pass over the waiting requests share.
 #[derive(Clone, Copy)]
 pub(super) struct Round {
     /// When the searches of this round must pause.
@@ -60,6 +61,7 @@ impl GroupWorker {
         })
     }
 
+    /// `grant` says how many messages the quotas allow, if any quota applies.
     pub(super) async fn take(
         &mut self,
         request: &ReceiveRequest,
@@ -87,8 +89,8 @@ impl GroupWorker {
             let advance = resume_at.unwrap_or(usize::from(!delivery.selected.is_empty()));
             self.next_queue = (self.next_queue + advance) % queues.len();
         }
-        // The search hit its deadline without any progress. If a failing queue is the cause, no later search will
-        // complete either, so its error must be reported now.
+        // The search hit its deadline without any progress. Later searches may do the same, so a queue's error is then
+        // reported below without waiting for a complete search.
         let is_stuck = resume_at.is_some() && delivery.steps.is_empty();
         let is_at_pending_limit = delivery.newly_pending >= limits.pending_capacity;
         let Some(batch) = self.deliver(delivery, request)? else {
@@ -120,13 +122,13 @@ impl GroupWorker {
     }
 
     fn check_request(&self, request: &ReceiveRequest) -> Result<(), Refusal> {
-        let receives = &self.service;
-        let config = receives.config.to_arc();
+        let service = &self.service;
+        let config = service.config.to_arc();
         request.rights.require(self.needed_rights())?;
         // Fail if the delivery could not be recorded durably.
-        receives.log.check_changes_allowed()?;
+        service.log.check_changes_allowed()?;
         let peer = request.connection.peer();
-        receives
+        service
             .metadata
             .check_consume_allowed(&config, (&self.group, &self.topic, 0), peer)?;
         Ok(())
@@ -139,8 +141,8 @@ impl GroupWorker {
         max_count: usize,
         round: Round,
     ) -> Result<SearchPlan, Refusal> {
-        let receives = &self.service;
-        let topic = receives.topics.entry(&self.topic).unwrap_or_default();
+        let service = &self.service;
+        let topic = service.topics.entry(&self.topic).unwrap_or_default();
         let queue_count = topic.read_queue_nums.clamp(1, MAX_QUEUES);
         if let Some(id) = request.queue_id.filter(|id| *id >= queue_count) {
             return Err(Refusal::new(
@@ -189,7 +191,7 @@ impl GroupWorker {
         let limits = SearchLimits {
             deadline: round.deadline,
             max_count,
-            pending_capacity: receives.remaining_capacity(&self.group, &receives.config.get()),
+            pending_capacity: service.remaining_capacity(&self.group, &service.config.get()),
             max_attempts: i64::from(request.max_retries.unwrap_or(settings.retry_max_times)) + 1,
             is_in_order,
             is_by_priority,

@@ -36,11 +36,12 @@ use super::take::{Round, TakeOutcome};
 /// How often a worker polls for changes that send no notification: closed connections, new queues, and a change of the
 /// broker's role or of the clock.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Searches pause after this time, so that the worker can admit new requests and answer those that have timed out.
+/// A round over the waiters pauses after this time, so that the worker can admit new requests and answer those that
+/// have timed out.
 const MAX_ROUND_TIME: Duration = Duration::from_millis(200);
-/// How long after its deadline a proxy's request may still wait for the disk and the slaves. The proxy gives up one
-/// second after the deadline. Direct clients need no such limit, since they wait longer than the broker waits for the
-/// disk and the slaves.
+/// An ordered delivery is answered only once its record is durable. For a proxy's request, that wait ends this long
+/// after the request's deadline, because the proxy gives up one second after it. Direct clients need no such limit,
+/// since they wait longer than the broker waits for the disk and the slaves.
 const PROXY_DURABILITY_TIMEOUT: Duration = Duration::from_millis(900);
 /// The scan for timed-out requests visits all waiters, so it runs less often when there are many. Scans are at least
 /// `waiters / WAITERS_PER_MS` milliseconds apart.
@@ -189,10 +190,10 @@ impl GroupWorker {
                         self.answers.remove_unconfirmed(&answer);
                         self.requeue_now(&answer);
                     }
-                    Job::Leave(consumer) => {
+                    Job::Leave(holder_id) => {
                         // First apply the settlements that the consumer sent before it left.
                         self.settle(std::mem::take(&mut settlements));
-                        self.remove_consumer(consumer);
+                        self.remove_consumer(holder_id);
                     }
                 }
             }
@@ -238,13 +239,13 @@ impl GroupWorker {
             self.for_each_queue(|_, queue| {
                 due_ms = due_ms.into_iter().chain(queue.next_due_ms(now_ms)).min();
             });
-            let due = due_ms.map(|due_ms: i64| {
+            let until_due = due_ms.map(|due_ms: i64| {
                 Duration::from_millis((due_ms - self.service.clock.now_ms()).max(0) as u64)
             });
-            let due = due
+            let max_sleep = until_due
                 .filter(|_| !self.waiters.is_empty())
                 .map_or(POLL_INTERVAL, |due| due.min(POLL_INTERVAL));
-            let mut wake_at = now + due;
+            let mut wake_at = now + max_sleep;
             if !self.waiters.is_empty() {
                 wake_at = wake_at.min(self.next_timeout.max(earliest_timeout_scan));
                 wake_at = self
@@ -284,8 +285,8 @@ impl GroupWorker {
     /// Returns `true` if the round or one of its searches stopped early, so that the next round should not wait for new
     /// messages.
     async fn serve_round(&mut self) -> bool {
-        // The queue ids (`None` = all queues) that have yielded nothing in this round. Further requests for them are
-        // skipped.
+        // The queue ids (`None` = all queues) whose search, complete or not, has yielded no message in this round.
+        // Further requests for them are skipped.
         let mut empty_queues = BTreeSet::new();
         let mut has_more_to_search = false;
         let deadline = Instant::now() + MAX_ROUND_TIME;
@@ -419,9 +420,9 @@ impl GroupWorker {
     }
 
     /// Refuses the waiting requests of a consumer that has left, and releases its messages for redelivery.
-    fn remove_consumer(&mut self, consumer: u32) {
+    fn remove_consumer(&mut self, holder_id: u32) {
         for waiter in
-            self.remove_waiters(|waiter| Consumer::of(&waiter.request).holder_id() == consumer)
+            self.remove_waiters(|waiter| Consumer::of(&waiter.request).holder_id() == holder_id)
         {
             // A proxy polls again after `POLLING_TIMEOUT`. It may not know that its client has left through another
             // proxy, so answer with a code that stops the polling.
@@ -431,7 +432,7 @@ impl GroupWorker {
             };
             waiter.answer(Err(Refusal::new(code, "the consumer has left its group")));
         }
-        self.release(consumer, Departure::Left);
+        self.release(holder_id, Departure::Left);
     }
 
     fn expire_waiters(&mut self, now: Instant, has_more_to_search: bool) {

@@ -27,6 +27,7 @@ pub(super) struct GroupWorker {
     pub(super) topic_hash: TopicHash,
     pub(super) mailbox: Arc<Mailbox>,
     pub(super) waiters: VecDeque<Waiter>,
+    /// When to look next for waiters that have timed out.
     pub(super) next_timeout: Instant,
     /// The index of the queue at which the next search through all queues begins.
     pub(super) next_queue: usize,

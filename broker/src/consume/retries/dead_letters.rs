@@ -1,4 +1,4 @@
-//! Creates, replays and discards a group's dead letters, and tracks which of them are handled.
+//! Creates a group's dead letters, and tracks which of them an operator has *handled*, by replaying or discarding them.
 //!
 //! The handled dead letters are stored as ranges of queue offsets. The ranges reuse the consumer offset table, which
 //! maps (group, topic, queue id) to an offset: under the reserved `HANDLED_GROUP`, a range's start is stored as the
@@ -126,8 +126,8 @@ impl<'b> DeadLetterQueue<'b> {
             .max(self.last_range.as_ref().map_or(0, |last| last.end));
         // -1 matches no log offset. It is stored if the last handled letter cannot be found.
         let anchor = log_offset(&retries.store, &self.topic, 0, end - 1)?.unwrap_or(-1);
-        // Compact if no stored range is valid, or if one has expired. Also compact if a new range ends where the last
-        // stored range starts, as happens at the end of a bulk operation.
+        // Compact if no stored range is valid, or if one has expired. Also compact if a new range fills the gap before
+        // the last stored range. A bulk operation fills that gap last, so its touching ranges are merged only once.
         let has_expired = |range: &Range<i64>| range.end <= self.readable.start;
         let should_compact = (self.last_range.as_ref())
             .is_none_or(|last| new.contains(last.start - 1))
@@ -206,6 +206,7 @@ impl Retries {
         attempts: Attempts,
         why: &str,
     ) -> Result<PendingChange, Refusal> {
+        // Only the broker's own dead letters are stored without a retry queue.
         if !attempts.is_given_up() {
             self.refuse_without_retry_queues(group)?;
         }
@@ -295,8 +296,8 @@ impl Retries {
         )))
     }
 
-    /// Replays or discards dead letters, and counts them. Replayed copies are appended before the record that marks the
-    /// letters as handled, so a crash or a failover may duplicate a replay but loses none.
+    /// Replays or discards dead letters, and returns their number. Replayed copies are appended before the record that
+    /// marks the letters as handled, so a crash or a failover may duplicate a replay but loses none.
     pub(crate) fn handle_letters(
         &self,
         header: &HandleDeadLettersRequest<'_>,

@@ -106,7 +106,7 @@ impl Retries {
             )));
         }
         // A group without retry queues discards its failed messages. But a message that the broker has given up on
-        // still becomes a dead letter. It stays unacknowledged until then, and a dead letter needs no retry queue.
+        // still becomes a dead letter, which needs no retry queue.
         if settings.retry_queue_nums <= 0 && !attempts.is_given_up() {
             tracing::warn!(
                 group,
@@ -162,7 +162,7 @@ impl Retries {
         retry_queues: i32,
     ) -> Result<Destination, Refusal> {
         let (group, attempts) = (request.group, request.attempts);
-        let is_last_attempt = message.reconsume_times() >= limit || request.delay_level < 0;
+        let is_dead_letter = message.reconsume_times() >= limit || request.delay_level < 0;
         let retry_topic = name::retry_topic(group);
         let flag = retry_topic_flag(request.unit_mode);
         let topic = self
@@ -173,7 +173,7 @@ impl Retries {
         }
         // The retry topic of a very long group name has a shortened name. Refuse a consumer's retry unless the members
         // subscribe to that name, since they would never get it.
-        if !is_last_attempt
+        if !is_dead_letter
             && name::group_of_retry_topic(&retry_topic) != Some(group)
             && matches!(attempts, Attempts::OneMore)
             && self.clients.subscribes(group, &retry_topic) != Some(true)
@@ -182,7 +182,7 @@ impl Retries {
                 "the name of group {group} is too long for the retry topic that its members read: use a shorter one"
             )));
         }
-        Ok(if is_last_attempt {
+        Ok(if is_dead_letter {
             Destination::DeadLetter
         } else {
             Destination::Retry {
@@ -206,8 +206,8 @@ impl Retries {
         let (group, message, target) = (copy.request.group, copy.message, copy.target_topic());
         let append = || {
             // `maxMessageSize` may have been lowered since the message was accepted, so an oversized copy is appended
-            // as `Author::Timer`, which is exempt from that limit. That author also bypasses the disk limit, so it is
-            // used only after checking that the store currently accepts producers' messages.
+            // as `Author::Timer`, which is exempt from that limit. `Author::Timer` is exempt from the disk limit too,
+            // so first check that the store accepts producers' messages.
             let is_oversized = message.body().len() as i64 > config.store.max_message_size;
             let author = if is_oversized && self.log.check_accepts_messages().is_ok() {
                 Author::Timer
@@ -365,9 +365,9 @@ impl Redelivery<'_> {
         }
         match (self.request.attempts, old.get(FILTER_FAILED_AT)) {
             (Attempts::FilterFailed, _) => added.push((FILTER_FAILED_AT, &attempts)),
-            // The property `FILTER_FAILED_AT` equals the message's count of attempts as long as no handler has seen the
-            // message. A replay resets the count, so the property is reset too. If a handler has seen the message, it
-            // becomes -1, which equals no count.
+            // A replayed message is filtered again only if no handler has seen it, which shows in `FILTER_FAILED_AT`
+            // being equal to its count of attempts. A replay resets that count. So the property gets the new count if
+            // the two were equal, and otherwise -1, which equals no count.
             (Attempts::Fresh, Some(failed_at)) => {
                 let is_unseen = failed_at.parse() == Ok(self.message.reconsume_times());
                 added.push((FILTER_FAILED_AT, if is_unseen { &attempts } else { "-1" }));

@@ -28,6 +28,7 @@ use super::worker_state::GroupWorker;
 pub(super) struct SearchLimits {
     pub(super) deadline: Instant,
     pub(super) max_count: usize,
+    /// How many more messages may become pending under the in-flight limits.
     pub(super) pending_capacity: i64,
     pub(super) max_attempts: i64,
     pub(super) is_in_order: bool,
@@ -41,9 +42,8 @@ pub(super) struct SearchOutcome {
     pub(super) has_more: bool,
     /// If the deadline has ended the search: the index of the queue to search next.
     pub(super) resume_at: Option<usize>,
-    /// Why some messages could not be examined. `NoVerdict::NoServer` means that no filter server answered, and ends
-    /// the search, since every further queue would wait just as long. Any other value is the error of the first queue
-    /// that failed.
+    /// Why some messages could not be examined. `NoServer`: no filter server answered, which ends the search.
+    /// `Refused`: the error of the first queue that could not be read or filtered.
     pub(super) error: Option<NoVerdict>,
 }
 
@@ -136,6 +136,7 @@ impl<'w> Search<'w> {
         Ok(())
     }
 
+    /// How many more messages fit into the answer.
     fn remaining_count(&self) -> usize {
         if self.selected_bytes < MAX_ANSWER_BYTES {
             self.limits
@@ -187,8 +188,9 @@ impl<'w> Search<'w> {
         Ok(read)
     }
 
-    /// Truncates `messages` before the first one whose original topic the consumer may not read. The group's retry
-    /// queue needs no check: only retries of this worker's topic are delivered from it.
+    /// A worker's own topic may be a retry or dead-letter topic, whose messages come from other topics. This truncates
+    /// `messages` before the first one whose original topic the consumer may not read. A `QueueRef::Retry` needs no
+    /// check, since it delivers only retries of the worker's topic.
     fn truncate_to_authorized(
         &self,
         queue_ref: QueueRef,
@@ -201,8 +203,8 @@ impl<'w> Search<'w> {
         Ok(())
     }
 
-    /// Applies the group's deployed filter, and returns the first messages, each with its verdict. At most `max_kept`
-    /// of them get the verdict `Kept`.
+    /// Pairs messages with the verdicts of the group's deployed filter. The result may cover only a prefix of
+    /// `messages`, since filtering stops at the deadline, or once `max_kept` messages are kept.
     async fn apply_filter(
         &mut self,
         queue_ref: QueueRef,

@@ -1,4 +1,5 @@
-//! The part of a search that handles due messages. Each is renewed, redelivered, dead-lettered, parked or dropped.
+//! The part of a search that handles due messages. A message whose holder is still alive gets its invisible time
+//! renewed. Any other is redelivered, dead-lettered, parked or dropped.
 
 use std::ops::Range;
 
@@ -126,8 +127,8 @@ impl Search<'_> {
         Ok(())
     }
 
-    /// Dead-letters the messages that have used up their attempts, and removes them from `messages`. Skips messages of
-    /// other topics, whose consumers may still renew them.
+    /// Dead-letters the messages that have used up their attempts, and removes them from `messages`. In the shared
+    /// retry topic, it skips the retries of other topics, because another worker may still be renewing them.
     fn make_dead_letters(
         &mut self,
         queue_ref: QueueRef,
@@ -136,9 +137,8 @@ impl Search<'_> {
     ) {
         let worker = self.worker;
         let why = format!("it was not acknowledged in {} attempts", run.attempts);
-        // A message from the retry topic counts its earlier attempts in `reconsume_times`, and may already be at the
-        // limit when it arrives. It must still be delivered once, so it is dead-lettered only when `run.attempts`
-        // exceeds that count.
+        // A retry may arrive with its `reconsume_times` already at the limit, and must still be delivered once.
+        // `run.attempts` counts on from `reconsume_times`, so it is greater only after such a delivery.
         let is_exhausted = |message: &mut MessageView| {
             i64::from(run.attempts) > message.reconsume_times().into()
                 && worker.park_target(queue_ref, message).is_none()
