@@ -59,7 +59,7 @@ impl Locking {
             .locks
             .lockable_by(group, client, &body.mq_set, at_ms, has_left);
         // Fail if changes cannot become durable. With elected masters this applies even to mere renewals: a master that
-        // has lost its slaves may have been replaced by one that grants the same queues.
+        // has lost its slaves may have been replaced by a new master that grants the same queues.
         if !newly_locked.is_empty() || self.config.get().store.enable_controller_mode {
             self.log.check_changes_allowed()?;
         }

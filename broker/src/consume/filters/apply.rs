@@ -50,7 +50,7 @@ impl From<NoVerdict> for Refusal {
 }
 
 /// The *deciding topic* of a message: the topic whose attachment decides whether the group gets it. Returns `None` for
-/// a retry or a replayed dead letter that a handler of the group has already received. The handler may have done half
+/// a retry or a replayed dead letter that a consumer of the group has already received. The consumer may have done half
 /// of its work, so no filter may drop that message.
 fn deciding_topic<'m>(group: &str, message: &'m MessageView) -> Option<&'m str> {
     let topic = message.topic();
@@ -61,7 +61,7 @@ fn deciding_topic<'m>(group: &str, message: &'m MessageView) -> Option<&'m str> 
     let retries_at_filter_failure = properties
         .get(FILTER_FAILED_AT)
         .and_then(|attempt| attempt.parse().ok());
-    // A message in a retry topic is still filtered in two cases, in which no handler of this group has seen it:
+    // A message in a retry topic is still filtered in two cases, in which no consumer of this group has seen it:
     // - The filter failed on it, it became a dead letter, and it was replayed. `FILTER_FAILED_AT` holds its retry count
     //   at that failure, so if the count is unchanged, it has not been delivered since.
     // - It is in the retry topic of another group.
@@ -112,8 +112,8 @@ impl Filters {
             .max(requested)
     }
 
-    /// Returns verdicts for a prefix of `messages`, which usually ends once `max_kept` messages are kept. The result is
-    /// empty only if the deadline passes before the first verdict.
+    /// Returns verdicts for a prefix of `messages`. The prefix ends once `max_kept` messages are kept, or earlier after
+    /// an error or a timeout. It is empty only if the deadline passes before the first verdict.
     pub(crate) async fn apply(
         self: &Arc<Self>,
         group: &str,
@@ -187,7 +187,7 @@ impl Filters {
             });
         };
         let id = attached.attachment.id;
-        let start = || {
+        let start_call = || {
             let (filters, messages) = (self.clone(), messages.clone());
             let call = async move {
                 let mut verdicts = Vec::new();
@@ -201,7 +201,7 @@ impl Filters {
             call.boxed()
         };
         self.late_calls
-            .join_or_start(id, &messages[first..first + count], deadline, start)
+            .join_or_start(id, &messages[first..first + count], deadline, start_call)
             .await
     }
 
@@ -234,6 +234,7 @@ impl Filters {
             EvaluationError::NoServer(why) => NoVerdict::NoServer(refusal(&why)),
             EvaluationError::Refused(why) => NoVerdict::Refused(refusal(&why)),
         })?;
+        // The answer must cover at least one message, by a verdict or a failure, and no more than were sent.
         if !(1..=messages.len())
             .contains(&(answer.verdicts.len() + usize::from(answer.failure.is_some())))
         {
@@ -285,7 +286,7 @@ impl Filters {
     }
 
     /// Returns the verdict for a message on which the filter has failed. `cause` is the filter's error, and `why` is
-    /// that error with the message's position.
+    /// the same text preceded by the message's offset and topic.
     async fn apply_error_policy(
         &self,
         attached: &ActiveAttachment,

@@ -24,7 +24,7 @@ const MAX_ATTACHMENTS: usize = 1_000;
 const MAX_PARAMETER_BYTES: usize = 4 << 10;
 
 pub(crate) enum DeploymentPlan {
-    /// The version is stored already, or no longer wanted.
+    /// The version is stored already, or has been deleted from the catalog meanwhile.
     NotNeeded,
     New {
         evicted: Vec<FilterVersion>,
@@ -266,8 +266,8 @@ impl Filters {
         Ok((version, module))
     }
 
-    /// Has the filter servers compile and start the filter before it is attached, so that the switch does not stall the
-    /// group.
+    /// Has the filter servers compile and start the filter before it is attached, so that the group does not have to
+    /// wait for that.
     pub(crate) fn preload(
         &self,
         attachment: &FilterAttachment,

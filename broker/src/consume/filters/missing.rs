@@ -37,7 +37,7 @@ impl MissingAttachments {
         self.has_any.store(!by_set.is_empty(), Ordering::SeqCst);
     }
 
-    /// Called once the catalog manages the attachments, because sets then need not be compared.
+    /// Called when the catalog has taken over the attachments, because sets then need not be compared.
     pub(crate) fn forget_all(&self) {
         self.change(BySet::clear);
         self.sets_with_hidden_attachments.write().clear();

@@ -53,6 +53,7 @@ pub(crate) struct Evaluation {
     pub(crate) verdicts: Vec<bool>,
     /// The error, if the filter failed on the message after the prefix.
     pub(crate) failure: Option<String>,
+    /// The lines that the filter has logged.
     pub(crate) log: Bytes,
     /// Counts of message values whose type did not fit the expression. `None` if the filter is a module, or if the
     /// filter server is of an earlier release that does not report them.

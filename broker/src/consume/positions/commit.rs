@@ -65,6 +65,8 @@ impl Positions {
         Ok(durability.for_change_ending_at(writer.end()))
     }
 
+    /// Copies one group's offsets to another. Unless `header.offline` is set, leaves out the topics to which the source
+    /// group's connected members do not subscribe.
     pub(crate) fn clone_group(
         &self,
         header: &CloneGroupOffsetRequest<'_>,
@@ -88,8 +90,8 @@ impl Positions {
             }
             let queues = self.offsets.queues(header.src_group, &topic);
             if let Some(last_queue_id) = queues.keys().next_back() {
-                // The copies replace the destination's offsets in this topic. It is enough to check that `maxOffsets`
-                // leaves room for the last copy after all the others.
+                // The copied offsets replace the destination's offsets in this topic. If the last queue's offset still
+                // fits within `maxOffsets`, they all fit.
                 total_offsets = total_offsets
                     .saturating_sub(self.offsets.queues(header.dest_group, &topic).len());
                 total_offsets += queues.len();
@@ -169,9 +171,9 @@ impl Positions {
     }
 
     /// On a slave: whether the group's replicated offset lies beyond the end of the queue, and so is invalid.
-    /// Replication lag cannot cause that, since the journal's record of an offset follows the messages in the log.
-    /// Offsets from files, or from a master without a journal, can arrive before their messages, so for them the result
-    /// is `false`.
+    /// Replication lag cannot cause that, because an offset's journal record is later in the log than the messages that
+    /// it covers. Always `false` if the offsets come from JSON files or from a master without a journal, since those
+    /// can arrive before their messages.
     pub(crate) fn is_stored_beyond_end(&self, group: &str, topic: &str, queue_id: i32) -> bool {
         let stored = self.offsets.get(group, topic, queue_id);
         let end = self.store.log_store().next_queue_offset(topic, queue_id);
@@ -235,6 +237,7 @@ impl Positions {
         }
     }
 
+    /// Allows any update of an existing offset. A new one must pass `check_new_offset`.
     pub(crate) fn check_commit(
         &self,
         group: &str,

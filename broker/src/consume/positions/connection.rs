@@ -7,7 +7,7 @@ use std::hash::{BuildHasher, RandomState};
 use super::GroupQueue;
 use super::history::{History, Jump};
 
-/// If a connection uses more queues, its state is cleared, and it is then treated like a new connection.
+/// If a connection uses more queues than this, its state is cleared, and it is then treated like a new connection.
 const MAX_QUEUES_REMEMBERED: usize = 1 << 16;
 
 /// The state of one group's reads of one queue on a connection.

@@ -15,8 +15,8 @@ use crate::state::{Change, DroppedTopic, QueueOffsets};
 use super::Positions;
 
 impl Positions {
-    /// Whether the group has dropped the topic. Its connected members decide that. If it has none, the journal's record
-    /// does.
+    /// Whether the group has dropped the topic. The subscriptions of its connected members decide that. If no member is
+    /// connected, the journal's record decides.
     pub(crate) fn has_unsubscribed(&self, group: &str, topic: &str) -> bool {
         if let Some(subscribes) = self.clients.commits_in(group, topic) {
             return !subscribes;

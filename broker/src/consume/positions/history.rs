@@ -2,13 +2,13 @@
 //! memory, and two kinds of event make them wrong:
 //!
 //! - A seek, by which an operator has moved the group.
-//! - A *fork*: the queue has lost its messages from some offset on, and gives their offsets to new ones. A queue forks
-//!   at offset 0 when its topic is created again. All queues fork at the log's end after a restore, a power cut or a
-//!   forced election.
+//! - A *fork*: the queue has lost its messages from some offset on (the *fork point*), and gives their offsets to new
+//!   ones. A queue forks at offset 0 when its topic is created again. A restore, a power cut or a forced election forks
+//!   the log, and so all queues, at the end.
 //!
-//! The queue has one *history* before the fork and another after it, and an offset beyond the fork may belong to
+//! The queue has one *history* before the fork and another after it, and an offset beyond the fork point may belong to
 //! either. Such an offset is believed if this broker has given the connection an offset since the fork, or if the group
-//! has already committed in the new history. Otherwise the consumer goes back to the fork.
+//! has already committed in the new history. Otherwise the consumer goes back to the fork point.
 
 use minimq_store::StoreError;
 use minimq_store::internal::{QueueCursor, topic_deleted_at};
@@ -25,7 +25,8 @@ use super::{GroupQueue, Positions};
 /// new master within 33 s.
 const DISTRUST_OF_OWN_OFFSETS_MS: i64 = 120_000;
 
-/// Identifies the history of a topic's queues by the log offsets of the latest forks.
+/// Identifies the history of a topic's queues by two log offsets: that of the topic's last deletion, and that of the
+/// log's last fork.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct History {
     deletion: Option<i64>,
@@ -51,6 +52,7 @@ pub(crate) struct PullOffset {
     pub(crate) may_wait: bool,
 }
 
+/// Here *confirmed* means that the broker answers the commit. It does not refer to replication.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CommitKind {
     /// The commit expects no answer, or is part of a pull. Only consumers commit like that.
@@ -73,7 +75,7 @@ pub(crate) enum Redirect {
     Move(i64),
 }
 
-/// A redirection of a consumer from one offset to another, and whether the consumer has followed it.
+/// A redirection of one consumer to another offset, and whether it has followed. (`jumps.rs` is about whole groups.)
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Jump {
     from: i64,
@@ -166,6 +168,7 @@ impl Positions {
             None => {
                 read.has_unrecorded_arrival = false;
                 let distrust = self.distrust(reads, queue, history, pull);
+                // Use `Move` if the consumer must also forget the offset that it was going to commit.
                 distrust.map(|distrust| match distrust.is_recreated || pull.commits {
                     true => Redirect::Move(distrust.resume_at),
                     false => Redirect::Serve(distrust.resume_at),
@@ -284,8 +287,9 @@ impl Positions {
                 // Find the first fork that the group's committed offset has not passed. The group may have read nothing
                 // since that fork.
                 let mut all = at_deletion.into_iter().chain(forks.map(at_fork)).peekable();
+                // If there is no fork, the offset is believed.
                 all.peek()?;
-                all.find(|fork| stored.unwrap_or(0) <= fork.above)
+                all.find(|distrust| stored.unwrap_or(0) <= distrust.above)
                     .or_else(|| {
                         // The group has committed beyond all forks. Distrust only offsets beyond what this broker has
                         // delivered to the group, since no member can have read that far in this history.
@@ -296,6 +300,8 @@ impl Positions {
                         })
                     })?
             } else {
+                // The reader keeps its own offsets. Distrust it only after a recent fork, and only if it may wait,
+                // which tools do not.
                 let now_ms = self.clock.now_ms();
                 at_fork(forks.find(|fork| {
                     pull.may_wait && now_ms - fork.at_ms < DISTRUST_OF_OWN_OFFSETS_MS

@@ -36,8 +36,8 @@ impl Positions {
         self.jump(writer, (queue.group, queue.topic), &targets, |_| Ok(()))
     }
 
-    /// The ranges that the group skips if it jumps to `target`. If it had earlier skipped messages beyond `target`, a
-    /// backward jump is added, so that those no longer count as skipped.
+    /// The ranges that the group skips if it jumps to `target`. If the group had earlier skipped messages beyond
+    /// `target`, a backward jump is added, so that those no longer count as skipped.
     fn jumps_to(&self, queue: GroupQueue<'_>, target: i64) -> Vec<QueueJump> {
         let GroupQueue {
             group,

@@ -3,10 +3,10 @@
 //! There are two kinds of loss:
 //!
 //! * The start of a queue has moved past messages that the group had not consumed (`count_deleted`).
-//! * A read has skipped a gap inside the queue, left by a damaged record or a hole in the archive (`count_skipped`).
+//! * A read has skipped a gap inside the queue, left by a damaged record or a loss in the archive (`count_skipped`).
 //!
-//! The same loss is seen again by each check and each repeated read until the group moves on. So for each kind, `Loss`
-//! remembers the offset up to which a queue is already counted.
+//! Until the group moves on, the periodic `count_all_deleted` and each repeated read see the same loss again. So for
+//! each kind, `Loss` remembers the offset up to which a queue is already counted.
 //!
 //! The counts are kept only in memory. After a restart or a failover, a loss is counted again if the group's offset is
 //! still below the start of the queue.
@@ -93,8 +93,8 @@ impl Losses {
 }
 
 impl Positions {
-    /// Counts the losses of all groups, including those that are not reading, and drops the counts of deleted groups
-    /// and topics.
+    /// Runs `count_deleted` for all groups, including those that are not reading, and drops the counts of deleted
+    /// groups and topics.
     pub(crate) fn count_all_deleted(&self) {
         // Find the deleted groups and topics first, so that no other table is read under the lock.
         let mut deleted_keys = Vec::from_iter(self.losses.table.lock().keys().cloned());
@@ -156,15 +156,15 @@ impl Positions {
         let committed_offset = || self.offsets.get(group, topic, queue_id);
         if result.status == GetStatus::OffsetTooSmall {
             // The read began below the queue's start. An online group without a committed offset is broadcasting, so
-            // the requested offset is its only known position: count from there. Offset 0 is excluded, because it only
-            // asks for the oldest message. Other groups are counted from their stored progress.
+            // its loss is counted from the requested offset. But a read from offset 0 shows no loss: it only asks for
+            // the oldest message.
             if committed_offset().is_none() && offset > 0 && self.clients.is_online(group) {
                 self.count_below(queue, next, std::slice::from_ref(&(offset..next)));
             } else {
                 self.count_deleted(queue);
             }
         } else if matches!(filter, PullFilter::All) && committed_offset().is_some() {
-            // Without a filter, only a damaged record or a hole in the archive leaves a gap.
+            // Without a filter, only a damaged record or a loss in the archive leaves a gap.
             let is_new = self.losses.change(queue, |loss| {
                 let skipped_to = loss.skipped_to.entry(queue_id).or_default();
                 let is_new = offset >= *skipped_to;

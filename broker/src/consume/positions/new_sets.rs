@@ -12,11 +12,11 @@
 //!    that have answered so far. A is not among them.
 //! 2. A returns, and names G as a reader. If A already had messages when G started here, `rewind_reader` moves G back
 //!    to the first message. For any other reader, the task calls `adopt_reader`.
-//! 3. `confirm_starts` adds A to the topic's remaining late starts. Their groups were not readers at A, so they are not
-//!    rewound if they read from A later.
+//! 3. `confirm_starts` records in the topic's other late starts that A has answered. Those groups were not readers at
+//!    A, so they are not rewound if they read from A later.
 //!
-//! The same task *announces* the start of a new group to the other sets. If the group reaches their queues only later,
-//! it then still gets the messages that have arrived there since its start here.
+//! The same task *announces* the start of a new group to the other sets. Those sets start the group at the same point
+//! in time, so it misses no message if it reaches their queues only later.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -54,8 +54,8 @@ pub(crate) struct NewSets {
     pub(crate) unannounced: Mutex<Vec<StartedGroup>>,
     /// The topics that were deleted since the task's last round. They may exist again.
     pub(crate) deleted_topics: Mutex<HashSet<String>>,
-    /// The broker numbers its registrations with the name servers. The discovery task has processed the topics of all
-    /// registrations up to this number. `None`: the task does not run.
+    /// The number of this broker's last registration with the name servers whose topics the discovery task has
+    /// processed. `None`: the task does not run.
     pub(crate) last_covered_registration: OrderedWatch<Option<u64>>,
     pub(crate) known_readers: Mutex<KnownReaders>,
     /// Why the last discovery round could not find the readers of some topics.
@@ -96,7 +96,7 @@ impl NewSets {
 }
 
 impl Positions {
-    /// Whether a group without offsets here may read this topic at another set.
+    /// Whether a group without offsets here might be a reader of this topic at another set.
     pub(super) fn may_have_unknown_readers(&self, topic: &str) -> bool {
         let has_name_servers = !name_servers_of(&self.config.get()).is_empty();
         let was_deleted = self.new_sets.deleted_topics.lock().contains(topic);
@@ -145,20 +145,20 @@ impl Positions {
     /// Records in the topic's late starts that `set` has answered. Call it once that answer has been processed.
     pub(crate) fn confirm_starts(&self, topic: &str, set: &str) -> Result<(), Refusal> {
         let unwritten = &self.new_sets.unwritten_starts;
-        // `confirmed` is called twice. The first call avoids taking the journal's lock if there is nothing to write.
-        // The second runs under the lock.
-        let confirmed = || {
+        // `changed_starts` is called twice. The first call avoids taking the journal's lock if there is nothing to
+        // write. The second runs under the lock.
+        let changed_starts = || {
             let mut starts = self.log.tables().late_starts.of_topic(topic);
             starts.extend(unwritten.of_topic(topic));
             starts.retain_mut(|start| start.confirming_sets.insert(set.to_owned()));
             starts
         };
-        if confirmed().is_empty() {
+        if changed_starts().is_empty() {
             return Ok(());
         }
         may_block(|| {
             let mut writer = self.log.writer()?;
-            let starts = confirmed();
+            let starts = changed_starts();
             writer.write(starts.iter().cloned().map(Change::LateStart))?;
             for start in starts {
                 unwritten.remove(&start.group, Some(topic));

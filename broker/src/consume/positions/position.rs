@@ -101,8 +101,8 @@ impl Positions {
         pulled.flatten().map_or(consumed, |at| at.max(consumed))
     }
 
-    /// The statistics of a queue that the group consumes by POP, or `None` if it does not. The time of the oldest
-    /// message is left unset.
+    /// The statistics of a queue that the group consumes by POP, or `None` if it does not. The result's
+    /// `oldest_timestamp` is left unset.
     pub(crate) fn receive_stats(
         &self,
         group: &str,
@@ -173,8 +173,8 @@ impl Positions {
         let reader = self.store.reader();
         let min = self.first_offset(topic, queue_id);
         // Whatever the consumer's setting, start at the beginning if the queue is a retry queue, is young, or was added
-        // after the group began to read the topic. Unlike `default_offset`, look only at whether this queue is young,
-        // not the whole topic. Callers loop over all queues, so that check would take quadratic time.
+        // after the group began to read the topic. `default_offset` requires the whole topic to be young. That would
+        // take quadratic time here, because callers loop over all queues.
         if topic.starts_with(name::RETRY_PREFIX)
             || self.must_read_all(group, topic)
             || self.is_fully_in_memory(topic, queue_id)
@@ -188,6 +188,7 @@ impl Positions {
         }
     }
 
+    /// Whether the queue is young: all its messages, from offset 0 on, are still in memory.
     pub(super) fn is_fully_in_memory(&self, topic: &str, queue_id: i32) -> bool {
         let reader = self.store.reader();
         let tiers = TieredQueue::of(&self.store, topic, queue_id);

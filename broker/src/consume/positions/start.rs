@@ -16,11 +16,13 @@ use crate::state::{MAX_QUEUES, QueueOffsets, offset_changes};
 use super::connection::ConnectionReads;
 use super::{GroupQueue, Positions};
 
+/// A client's question about a queue's offsets.
 #[derive(Clone, Copy)]
 pub(crate) enum Lookup {
     Start,
     /// The client has asked for the queue's end, and got this offset.
     End(i64),
+    /// The client has searched for this time, in milliseconds.
     Time(i64),
 }
 
@@ -96,8 +98,8 @@ impl Positions {
         let (group, topic) = (queue.group, queue.topic);
         let lookups_of = |queue_id| reads.lookups(topic, queue_id).unwrap_or_default();
         let lookups = lookups_of(queue.queue_id);
-        let has_chosen = self.default_offset(queue).is_none();
-        if has_chosen && lookups.end == Some(offset) {
+        let consumer_may_choose = self.default_offset(queue).is_none();
+        if consumer_may_choose && lookups.end == Some(offset) {
             let end_of = |queue_id| {
                 let end = self.store.reader().max_offset(topic, queue_id).get();
                 lookups_of(queue_id).end.unwrap_or(end).min(end)
@@ -117,9 +119,10 @@ impl Positions {
                 return Ok(());
             }
         }
-        // The consumer's offset fits no rule, so the other queues start at their beginning.
+        // The consumer's offset fits no rule, so it applies at most to this queue. The other queues start at their
+        // beginning.
         let mut starts = self.first_offsets(topic);
-        if has_chosen && let Some(start) = starts.get_mut(&queue.queue_id) {
+        if consumer_may_choose && let Some(start) = starts.get_mut(&queue.queue_id) {
             let end = self.store.reader().max_offset(topic, queue.queue_id).get();
             *start = offset.min(end).max(*start);
         }
@@ -133,6 +136,7 @@ impl Positions {
         queue: GroupQueue<'_>,
         since_ms: i64,
     ) -> Result<(), Refusal> {
+        // A group that has offsets here, or must start at the beginning, misses nothing anyway.
         if self.default_offset(queue).is_some() {
             return Ok(());
         }

@@ -96,8 +96,8 @@ fn validate_and_plan(
     } else {
         filter_before_heartbeat(pulls, config, header)
     };
-    // The version is kept only if the filter comes from a heartbeat, because `revalidate` must look such a filter up
-    // again.
+    // The subscription's version is kept only if the filter comes from a heartbeat, because `revalidate` must look such
+    // a filter up again.
     let sub_version = (!has_subscription && interim_filter.is_none()).then_some(header.sub_version);
     let filter = if let Some(filter) = interim_filter {
         Arc::new(filter)

@@ -31,6 +31,7 @@ use super::read::PullRead;
 /// once.
 const MIN_QUOTA_WAIT: Duration = Duration::from_secs(1);
 
+/// A response header with an extra field, which tells the client that its quota is exhausted.
 struct ThrottledResponse(PullMessageResponse);
 
 impl<'a> Header<'a> for ThrottledResponse {

@@ -1,5 +1,4 @@
-//! Reads the messages for a pull and sends the response. A pull that cannot be answered at once goes through these
-//! steps:
+//! Reads the messages for a pull and sends the response. The steps are:
 //!
 //! 1. `read` tries without blocking. It also corrects an offset beyond the queue's end.
 //! 2. If that read would block, `respond_or_read_from_disk` repeats it on another thread, or from the archive if its
@@ -131,8 +130,8 @@ impl PullPlan {
     /// The offset at which a consumer resumes after asking for one beyond the end of its queue, chosen so that its
     /// group skips no message.
     fn corrected_offset(&self, pulls: &Pulls, result: &GetResult) -> QueueOffset {
-        // Admin tools ask beyond the end just to find the end. But a consumer's offset may date from before the topic
-        // was recreated. In a recreated topic, a consumer is therefore sent to the queue's start.
+        // If the topic is known to have been recreated, a consumer goes to the queue's start, because its offset may
+        // belong to the old topic. Admin tools are exempt: they ask beyond the end just to find the end.
         let is_consumer = *self.group != *name::TOOLS_CONSUMER_GROUP;
         if is_consumer && self.history.is_recreated_since(History::default()) {
             return result.min_offset;
@@ -151,7 +150,8 @@ impl PullPlan {
             return result.max_offset;
         }
         // The offset is wrong. Resume at the committed offset, or at the queue's start if the committed offset is
-        // beyond the end too.
+        // beyond the end too. A consumer without a committed offset resumes where the queue ended at the last fork, if
+        // there was one.
         match pulls
             .offsets
             .get(&self.group, &self.topic, self.queue_id)
@@ -230,8 +230,8 @@ impl PullPlan {
             if config.is_slave() && !config.store.offset_check_in_slave {
                 code = response::PULL_RETRY_IMMEDIATELY;
                 suggested = default_broker_id;
-                // Do not send the consumer below the topic's low watermark. The master may have messages that this
-                // slave lacks, but none below the watermark.
+                // The master may still have old messages that this slave lacks, but none below the topic's low
+                // watermark. So the consumer can safely skip ahead to the watermark.
                 if result.status == GetStatus::OffsetTooSmall {
                     next_begin_offset = next_begin_offset.max(
                         pulls

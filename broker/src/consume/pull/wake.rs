@@ -80,8 +80,8 @@ impl Pulls {
         if let Err(refusal) = plan.revalidate(self, responder.connection().peer()) {
             return responder.refuse(refusal.code, &refusal.remark);
         }
-        // A slave that has found a master again first copies old messages. They wake its polls while its queues are
-        // still outdated, so the consumer is sent to the master.
+        // On a slave that is catching up with its master, the copied messages wake polls while the queues are still
+        // outdated. Send such a consumer to the master.
         if self.log.has_yet_to_catch_up() && plan.needs_current_queue() {
             return plan.redirect_to_master(self, responder);
         }
@@ -128,6 +128,7 @@ impl Pulls {
                 && targets.contains_key(&plan.queue_id)
         };
         for poll in self.held.take_where(is_moved) {
+            // This broker is the master, so the consumer gets an empty answer and pulls here again.
             poll.plan.redirect_to_master(self, poll.responder);
         }
     }
