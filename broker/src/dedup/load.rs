@@ -1,5 +1,5 @@
 //! Loads new deduplication windows from the consume queues, newest message first and a chunk at a time. After a read
-//! error, a window is marked as incomplete (it has a *gap*), and may miss duplicates.
+//! error, a window is marked as incomplete (`record_gap`), and may miss duplicates.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -58,6 +58,7 @@ impl Dedup {
                 Err(error) => self.record_gap(window_starts_ms.keys(), &error),
             }
         };
+        // Each topic gets its own scan, and all topics share one scan of the waiting messages.
         for (topic, start_ms) in &window_starts_ms {
             start_load(&[topic], [(topic.clone(), *start_ms)].into());
         }

@@ -7,7 +7,7 @@
 //! - Forwards, it *follows* the log and advances that offset. A slave does so all the time, so that it has little left
 //!   to read when it becomes master.
 //!
-//! The log is truncated only at startup, so truncation leaves no stale entries.
+//! The log is truncated only at startup, before any window exists, so truncation leaves no stale entries.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -130,8 +130,8 @@ impl Dedup {
             self.rebuild.loading.lock().extend(started);
             loads.extend(self.start_loads(&new_topics));
         }
-        // A topic is finished when no remaining load includes it.
         loads.retain_mut(|load| load.advance(self));
+        // A topic is finished when no remaining load includes it.
         let mut finished = self.rebuild.loading_topics();
         for topic in loads.iter().flat_map(WindowLoad::topics) {
             finished.remove(topic);

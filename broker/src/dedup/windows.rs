@@ -13,7 +13,7 @@ pub(crate) struct Windows {
     pub(super) indexed_below: i64,
     by_topic: BTreeMap<String, Window>,
     by_capacity: BTreeSet<(usize, String)>,
-    /// The sum of all capacities, and its limit.
+    /// The sum of all capacities.
     slots: usize,
     max_slots: usize,
 }

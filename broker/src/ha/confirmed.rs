@@ -34,9 +34,9 @@ struct SlaveState {
     /// The newest epoch of the slave's log. `None` if the slave has never copied a master, or has lost its epochs.
     epoch: Option<i64>,
     uses_elections: bool,
-    /// Whether even a `SYNC_MASTER` can lose acknowledged messages. That happens if a power cut removes its unflushed
-    /// records, and it then continues without a slave. The slave judges this from its own configuration, assuming that
-    /// the master's is the same.
+    /// Whether a `SYNC_MASTER` that loses unflushed records in a power cut may continue without getting them back from
+    /// a slave. It would then lose acknowledged messages. The slave judges this from its own configuration, assuming
+    /// that the master's is the same.
     master_may_continue_alone: bool,
 }
 
@@ -47,9 +47,9 @@ impl TruncationPolicy {
             .is_some_and(|slave_epoch| generation(master_epoch) > generation(slave_epoch));
         let guarantees_replication =
             slave.uses_elections || master_role == Some(BrokerRole::SyncMaster);
-        // The policy matters only if the logs have diverged. Normally the master then has a higher epoch than the
-        // slave. If its epoch is not higher, the master has lost records that it wrote earlier. Protect the whole log
-        // in that case: some records may be confirmed without the slave knowing it yet.
+        // The policy matters only if the logs have diverged. The master's epoch is then normally higher than the
+        // slave's. If not, the master has lost records that it wrote itself. It may have confirmed some of them without
+        // the slave knowing it yet, so the slave's whole log is protected.
         let reuses_epoch = slave
             .epoch
             .is_some_and(|slave_epoch| slave_epoch >= master_epoch);
@@ -109,9 +109,9 @@ impl Replication {
         TruncationPolicy::new(slave, master.journaling_role, master_epoch)
     }
 
-    /// On a master: the slave at `peer` has confirmed records from offset `at` on, and says that the local log lacks
-    /// them. Restarts this broker to recover them, unless it has confirmed other records at those offsets. Blocks on
-    /// disk I/O.
+    /// Called on a master when the slave at `peer` says that the master's log lacks confirmed records from offset `at`
+    /// on. Restarts the master to recover them, unless it has confirmed other records at those offsets. Blocks on disk
+    /// I/O.
     pub(super) fn handle_missing_confirmed_records(&self, peer: SocketAddr, at: i64) {
         let Ok(_one_at_a_time) = self.restore_offers.restoring.try_lock() else {
             return;
@@ -155,9 +155,9 @@ impl Replication {
         visible_end.max(internal::confirmed(&self.store)) > offset
     }
 
-    /// Marks the log as incomplete, and schedules its truncation at `at`. Logs are compared by their last epoch first.
-    /// Without the truncation, this master's unconfirmed records would therefore make its log seem newer than the
-    /// slave's complete log.
+    /// Marks the log as incomplete, and schedules its truncation at `at`. An election or a restore then looks for the
+    /// best log, and compares last epochs first. Without the truncation, this master's unconfirmed records would make
+    /// its log seem newer than the slave's complete log.
     fn mark_log_as_lost_from(&self, at: i64) -> Result<(), CopyError> {
         let log_store = self.store.log_store();
         log_store.update_epochs(|epoch_state| epoch_state.intact = false)?;

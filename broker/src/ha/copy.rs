@@ -3,13 +3,15 @@
 //! A session has two phases:
 //!
 //! 1. Verification. The bytes that the slave requests may overlap its own log, and are then compared with it. When the
-//!    comparison has reached the slave's log end, the slave takes over the master's epochs and ACL users. The users
+//!    comparison has reached the slave's log end, the slave adopts the master's epochs and ACL users. The users
 //!    arrive on the same connection.
 //! 2. Copying. New bytes are buffered until they form whole records, and are then appended and acknowledged. With
 //!    `SYNC_FLUSH` only the fsynced part is acknowledged, and copying goes on while an fsync runs.
 //!
 //! If masters are elected, an acknowledgement also grants the master a lease. The master refuses sends when a lease
 //! expires, so acknowledgements must keep coming even while the disk is slow.
+//!
+//! A master that has lost the end of its log runs a session too, to copy it back from a slave (see `restore`).
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -164,8 +166,8 @@ impl Protocol {
         Ok(())
     }
 
-    /// Acknowledges the log up to `end`. If this slave has expired log files that are still needed, `wants_to_delete`
-    /// is the offset below which it would like to delete its log. Otherwise it is 0.
+    /// Acknowledges the log up to `end`. A nonzero `wants_to_delete` asks the master to copy forward the records below
+    /// that offset that are still needed, so that this slave can delete its expired files.
     async fn acknowledge(
         &self,
         stream: &mut LogStream,
@@ -188,7 +190,7 @@ impl Protocol {
 }
 
 /// A damaged range of the master's log, which the slave copies unchanged. If the slave wrote padding instead, the range
-/// would look intact, and a later repair could take that padding rather than another broker's good copy.
+/// would look intact, and a repair on another broker could fetch that padding in place of a good copy.
 #[derive(Clone, Copy)]
 struct DamagedRange {
     end: i64,
@@ -256,6 +258,7 @@ impl<'b> CopySession<'b> {
             epochs: log.map_or_else(Default::default, |log| (log.newest_epoch, log.epochs)),
             users: UserReceiver::new(replication),
             next_offset: start.from,
+            // An empty slave may request offset 1, and then supplies the log's first byte itself.
             unappended: BytesMut::from(start.implied_prefix()),
             last_received: now,
             acked_since_last_read: false,
@@ -277,8 +280,8 @@ impl<'b> CopySession<'b> {
     pub(super) async fn run(&mut self, mut stream: LogStream) -> Result<Infallible, CopyError> {
         let mut received = BytesMut::new();
         let from = self.start.from;
-        // A master also runs this loop, to copy the end of its log back from a slave after a power cut. It then must
-        // not adopt the peer's confirmed offset as its read limit, nor mark its log as intact here.
+        // A master that copies its log back must not adopt the peer's confirmed offset as its read limit, nor mark its
+        // log as intact here.
         let is_slave = self.replication.config.get().is_slave();
         self.protocol.request_log(&mut stream, from).await?;
         let mut has_cleared_error = false;
@@ -292,8 +295,8 @@ impl<'b> CopySession<'b> {
                     Err(error) => break Err(error),
                 }
             };
-            // A master that replicates its ACL users sends them before any log data. So keep reading until one or the
-            // other arrives. Only then does the slave know whether it has to fetch the users itself.
+            // A recent master sends its ACL users before any log data. From an older one, the slave has to fetch them
+            // with a request. Keep reading until users or log data arrive, which shows the kind of master.
             if self.users.is_undecided() {
                 decoded?;
                 continue;
@@ -325,7 +328,7 @@ impl<'b> CopySession<'b> {
                 self.replication.master.set_replication_error(None);
             }
             decoded?;
-            // Bound the wait for the fsync, so that a slow disk does not let the master's lease expire.
+            // Bound the wait for the fsync, so that a slow disk does not delay the renewal of the lease.
             let renewal_interval = self.lease / RENEWALS_PER_LEASE;
             let end = self.durable_end(renewal_interval).await;
             // A mini-MQ master needs an answer even without progress, for example to a heartbeat, because the answer
@@ -341,7 +344,7 @@ impl<'b> CopySession<'b> {
             }
             let was_behind = !self.has_caught_up;
             if self.is_log_verified && is_slave {
-                self.log_progress(end);
+                self.check_if_caught_up(end);
             }
             if was_behind && self.has_caught_up {
                 // A power cut may have marked this log as incomplete. It has now caught up, so clear that mark.
@@ -430,9 +433,9 @@ impl<'b> CopySession<'b> {
     }
 
     async fn acknowledge(&mut self, stream: &mut LogStream, end: i64) -> Result<(), CopyError> {
-        // Renew the lease only on the first acknowledgement after something was received. The master counts its lease
-        // from the frame being acknowledged, so a repeated acknowledgement gives it no more time. Renewing on a repeat
-        // would only delay the failover from a silent master.
+        // Extend this slave's promise (the lease) only on the first acknowledgement after something was received. The
+        // master counts the lease from the frame being acknowledged, so a repeated acknowledgement gives it no more
+        // time. A longer promise would only delay the failover from a silent master.
         if !std::mem::replace(&mut self.acked_since_last_read, true) {
             self.replication.role.grant_lease(self.lease);
         }
@@ -649,7 +652,8 @@ impl<'b> CopySession<'b> {
         Ok(())
     }
 
-    fn log_progress(&mut self, end: i64) {
+    /// Also logs the progress, until the slave has caught up.
+    fn check_if_caught_up(&mut self, end: i64) {
         let (before, when) = self.last_progress;
         let missing = self.master_end - end;
         if self.has_caught_up {

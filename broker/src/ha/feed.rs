@@ -1,8 +1,8 @@
 //! The master's side of replication: accepts slaves and sends them the commit log.
 //!
-//! A mini-MQ slave speaks the framed protocol (`framed`); a RocketMQ 4.9.8 slave sends bare offsets and receives blocks
-//! of the log (`plain`). Until its handshake succeeds, a connection is *unidentified*, and newer connections may evict
-//! it.
+//! A mini-MQ slave speaks in frames. A RocketMQ 4.9.8 slave sends bare offsets, and receives blocks of the log. The
+//! flag `framed` tells them apart. Until its handshake succeeds, a connection is *unidentified*, and newer connections
+//! may evict it.
 
 use std::convert::Infallible;
 use std::io;
@@ -146,8 +146,8 @@ impl Replication {
             ended = self.serve_slave(stream, peer, eviction) => ended,
         };
         if self.role.quick_failover {
-            // Have the name servers remove this slave from the in-sync set at once, because sends wait for it until
-            // then.
+            // The connection has ended. Sends wait for this slave until the name servers remove it from the in-sync
+            // set, so ask for that at once.
             self.slaves.mark_leaving(peer);
             self.report_in_sync_change();
         }
@@ -192,8 +192,8 @@ impl Replication {
         let (mut reader, mut writer) = tokio::io::split(&mut stream);
         let mut offsets = OffsetDecoder::default();
         // The first offset identifies the protocol: a mini-MQ slave sends −1 and continues with frames. If this master
-        // is slow to answer, the slave takes it for a RocketMQ master, and sends a real offset too. `next_offset` would
-        // return only that later offset, so let it read only the first 8 bytes.
+        // is slow to answer, the slave takes it for a RocketMQ master, and sends a real offset too. Read only 8 bytes,
+        // so that this second offset does not hide the −1.
         let first = (&mut reader).take(size_of::<i64>() as u64);
         let requested = self.next_offset(first, &mut offsets).await?;
         let mut frames = (requested == -1).then(FrameReader::for_slave_frames);
@@ -226,7 +226,7 @@ impl Replication {
             }
         };
         drop(eviction);
-        // The slave may be reconnecting because it got a damaged record.
+        // The slave may be reconnecting because it got a damaged record. Try to repair that before sending it again.
         self.repair_for_slave(at).await;
         let lag_bytes = self.store.log().max_offset().get() - at;
         tracing::info!("the slave at {peer} copies the log from {at} on, {lag_bytes} bytes");
@@ -283,6 +283,7 @@ impl Replication {
         Duration::from_millis(limit.max(1) as u64)
     }
 
+    /// If several offsets arrive together, returns only the last.
     async fn next_offset(
         &self,
         mut reader: impl AsyncRead + Unpin,
@@ -376,6 +377,7 @@ impl Replication {
                 () = users.changed() => users.send_if_changed(&mut writer).await?,
                 () = step_down_token.cancelled(), if framed => {
                     send(&mut writer, &Frame::StepDown).await.map_err(ConnectionError::from)?;
+                    // The slave closes the connection when it gets this frame.
                     return std::future::pending().await;
                 }
             }

@@ -102,6 +102,7 @@ impl Replication {
         Ok(())
     }
 
+    /// Starts to copy the master's log. If the master writes no journal, its tables are copied separately.
     pub(crate) fn start_following(self: &Arc<Self>) {
         let follow_token = self.stopping.child_token();
         *self.master.follow_token.lock() = follow_token.clone();
@@ -130,8 +131,9 @@ impl Replication {
         Ok(())
     }
 
-    /// Called before a slave stops: notifies the master, and keeps acknowledging until sends no longer wait for this
-    /// slave. The wait ends with the connection, or at once if no connected master supports `Frame::Leave`.
+    /// Called before a slave stops. Sends `Frame::Leave`, and waits for the master to close the connection, which it
+    /// does once sends no longer wait for this slave. Returns at once if there is no connection, or if the master does
+    /// not support that frame.
     pub(crate) async fn leave_master(&self) {
         self.master.leaving.cancel();
         let mut is_connected = self.master.supports_leave.subscribe();
@@ -230,16 +232,15 @@ impl Follower<'_> {
                     CopyError::OtherMaster
                 }
             };
-            // If this attempt never reached the master, mark the master as unreachable. The mark makes the slave forget
-            // how far it has to catch up. So do not set it after a connection that worked and then broke: a lagging
-            // slave could report itself as ready while it reconnects.
+            // A slave does not report its lag while its master is marked as unreachable. So set that mark only if this
+            // attempt never reached the master. Otherwise a lagging slave could report itself as ready whenever it
+            // reconnects.
             if !std::mem::take(&mut self.has_connected) {
                 self.replication.master.progress.record_master_unreachable();
             }
             let compared_all = self.compare_len >= self.replication.store.log().max_offset().get();
             let ended = match ended {
-                // The comparison already covered the whole local log, except for what the master has deleted. So it
-                // cannot go further back.
+                // The comparison already began at the first offset that both logs have, so it cannot go further back.
                 CopyError::Mismatch(LogMismatch::CompareMore(first)) if compared_all => {
                     CopyError::Mismatch(LogMismatch::DiffersFromStart(first))
                 }
@@ -345,7 +346,7 @@ impl Follower<'_> {
         }
         let master_log = joined?;
         let local_range = LogBounds::of(self.replication.store.log());
-        // The offset from which the master lacks this slave's records.
+        // The offset from which the master lacks this slave's records. It may be reported to the master below.
         let mut lost_from = None;
         let (start, master_end) = match &master_log {
             Some(master_log) => {
@@ -363,7 +364,7 @@ impl Follower<'_> {
                 lost_from = match start {
                     Err(LogMismatch::Lost(at)) => Some(at),
                     // The master's log ends before this slave's begins, so the master cannot copy its lost records back
-                    // from here. Tell it of the loss only if another member can be elected instead.
+                    // from here. Reporting the loss helps only if another member can be elected instead.
                     Err(LogMismatch::Emptied { .. }) if self.replication.role.uses_elections() => {
                         range::common_prefix_end(local_range, &epochs, master_log)
                     }
@@ -385,20 +386,19 @@ impl Follower<'_> {
         // Notify the master if it lacks confirmed records, which makes it restart. With elections, only an electable
         // slave does so. Any other slave cannot take over, so the same master would be elected and restarted again and
         // again.
-        let can_restore =
+        let may_notify =
             !self.replication.role.uses_elections() || self.replication.role.files.is_electable();
         if let Some(at) = lost_from
             && self.truncation_policy.forbids_truncation_at(at)
-            && can_restore
+            && may_notify
         {
             let sent = send(&mut stream, &Frame::LacksConfirmed(at)).await;
             sent.map_err(ConnectionError::from)?;
         }
         let start = start?;
-        // Routes reserve id 0 for the master, so a slave that is configured as 0 registers under its master's
-        // configured id. The master used that id while it was a slave, and its last registration from then may have
-        // overwritten this slave's entry. A name server of an earlier release does not restore the entry, so register
-        // again.
+        // Routes reserve id 0 for the master. A slave whose `brokerId` is 0 therefore registers under its master's
+        // `brokerId`, say 1. But the master also registered as 1 while it was a slave, and may have overwritten this
+        // slave's entry. A name server of an earlier release does not restore the entry, so register again.
         if self.replication.role.uses_elections() && self.replication.identity.id == MASTER_ID {
             self.replication.registration.changed();
         }
@@ -419,8 +419,8 @@ impl Follower<'_> {
         if copy.is_log_verified() {
             self.compare_len = range::INITIAL_COMPARE_LEN;
         } else if matches!(ended, CopyError::Closed) {
-            // The master closed the connection before the comparison was done. It may have refused the requested offset
-            // for lying beyond where its log ended at its start. So start further back next time.
+            // The master closed the connection before the comparison was done. It may have refused the requested
+            // offset, because its log was shorter than that at startup. So request an earlier offset next time.
             self.compare_len = self.compare_len.saturating_mul(16);
         }
         Err(ended)

@@ -16,11 +16,11 @@
 //! | 4 | 4 | kind |
 //! | 8 | 24 | three numbers, a, b and c |
 //! | 32 | 4 | CRC-32 of the payload |
-//! | 36 | 4 | CRC-32 of bytes 0 to 36 |
+//! | 36 | 4 | CRC-32 of the first 36 bytes |
 //!
 //! | kind | from | a | b | c | payload |
 //! |---|---|---|---|---|---|
-//! | 1 [`Join`] | slave | 1: it needs a snapshot | 1: it wants the users | size of its log files | its name, account and signature |
+//! | 1 [`Join`] | slave | 1 if it needs a snapshot | 1 if it wants the users | size of its log files | its name, account and signature |
 //! | 2 [`MasterLog`] | master | first offset of the log | its end | bits 0 and 1: role; bits 2 and 3: `MasterFeatures` | epochs |
 //! | 3 [`Frame::StartAt`] | slave | first offset that it wants | | | |
 //! | 4 [`Data`] | master | offset | confirmed offset | time | a part of the log; empty: a heartbeat |
@@ -29,7 +29,7 @@
 //! | 7 [`Frame::StepDown`] | master | | | | |
 //! | 8 [`Frame::Restore`] | master | | | | |
 //! | 9 [`Frame::Leave`] | slave | | | | |
-//! | 10 [`UsersPart`] | master | revision | hash of the last change | 1: the last part | a part of `users.json` |
+//! | 10 [`UsersPart`] | master | revision | hash of the last change | 1 in the last part | a part of `users.json` |
 //! | 11 [`Frame::LacksConfirmed`] | slave | offset at which the logs diverge | | | |
 //!
 //! Older brokers ignore the fields that they do not know, and send 0 in them:

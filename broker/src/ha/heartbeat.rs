@@ -296,6 +296,7 @@ impl Replication {
                 && self.has_users_to_lead(),
             leaving: leaving || declines_election,
             in_sync,
+            // The version of the in-sync set that the proposal replaces.
             version: proposal.map(|(version, _)| version),
         };
         let config = self.config.get();

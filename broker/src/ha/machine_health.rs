@@ -73,9 +73,8 @@ impl Replication {
         sync_monitor(&self.store).times(boot_time())
     }
 
-    /// This broker's measurements for its next heartbeat. A master reports itself as *isolated* if it needs a slave,
-    /// but no slave has granted it a lease. The fsync times are included only with `SYNC_FLUSH`, where sends wait for
-    /// them.
+    /// This broker's measurements for its next heartbeat. A master is isolated if it needs a slave, but no slave has
+    /// granted it a lease. The fsync times are included only with `SYNC_FLUSH`, where sends wait for them.
     pub(super) fn health_sample(&self) -> HealthSample {
         // Discard the fsync times of a slave that is catching up: its fsyncs are slow because they are large.
         if self.lag_problem().is_some() {
@@ -84,6 +83,7 @@ impl Replication {
         let sends_wait_for_syncs = self.store.log_store().is_sync_flush();
         let sync_times = self.sync_times().filter(|_| sends_wait_for_syncs);
         let keys = &self.config.get().store;
+        // Times within `haSlowSyncMillis` never count as slow.
         let sync_times = sync_times.map(|times| times.tolerating(keys.ha_slow_sync_millis * 1000));
         let mut sample =
             HealthSample::new(self.slaves.is_isolated(), self.disk_stall_ms(), sync_times);

@@ -28,18 +28,21 @@ pub struct MasterAddresses {
 /// What a slave knows of its master.
 #[derive(Debug)]
 pub struct Master {
-    /// `haMasterAddress`. Cleared once this broker has been master itself.
+    /// `haMasterAddress`. A demotion clears it, since the master has changed by then.
     configured_address: Mutex<Option<String>>,
-    /// Whether the last master writes a journal. `None` until this broker has replicated from a master.
+    /// Whether the master writes a journal; RocketMQ and mini-MQ up to 0.1.1 do not. `None` until this broker has
+    /// connected to a master.
     pub(super) has_journal: watch::Sender<Option<bool>>,
     addresses: watch::Sender<Option<MasterAddresses>>,
     is_unreachable: watch::Sender<bool>,
     /// When `is_unreachable` last became true, on the [`boot_time`] clock.
     unreachable_since: Mutex<Duration>,
-    /// The address of the last master, if that master checks the client's permissions on forwarded requests.
+    /// The client address of the master that this slave last connected to. `None` if that master does not check the
+    /// client's permissions on forwarded requests.
     pub(super) authorizing_master: Mutex<Option<String>>,
-    /// Held while appending to the log and while deleting queues, so that no message arrives during a deletion.
+    /// Keeps the log from growing while `tables` deletes the queues of topics that the master has deleted.
     pub(super) append_lock: tokio::sync::Mutex<()>,
+    /// The offset of the last record that arrived damaged, or −1.
     last_damaged_offset: AtomicI64,
     /// `Ok` if the slave is connected and its log is a prefix of the master's, and otherwise the reason why not. `None`
     /// during the first attempt.
@@ -51,13 +54,13 @@ pub struct Master {
     pub(super) follow_token: Mutex<CancellationToken>,
     /// Fires when this broker is about to stop.
     pub(super) leaving: CancellationToken,
-    /// Whether the connected master lets a stopping slave ask to be removed from the in-sync replicas.
+    /// Whether a master is connected that understands `Frame::Leave`.
     pub(super) supports_leave: watch::Sender<bool>,
+    /// The tasks that copy or truncate the log. A promotion waits for them.
     pub(super) copy_tasks: TaskTracker,
 }
 
 impl Master {
-    /// `configured_address` is `haMasterAddress`, if set.
     pub(crate) fn new(configured_address: Option<String>) -> Self {
         // Until a name server reports the client port, assume that it is one below the replication port.
         let addresses = configured_address.as_ref().and_then(|log| {
@@ -86,6 +89,7 @@ impl Master {
         }
     }
 
+    /// Used at startup if an earlier change of role has saved the master's addresses.
     pub(super) fn with_addresses(addresses: MasterAddresses) -> Self {
         Self {
             is_unreachable: watch::Sender::new(false),
@@ -159,14 +163,14 @@ impl Master {
         }
     }
 
-    /// The master's client address, if the master checks the permissions of forwarded requests itself.
+    /// The current master's client address, if that master is the `authorizing_master`.
     pub(crate) fn authorizing_address(&self) -> Option<String> {
         let address = self.places()?.clients;
         (self.authorizing_master.lock().as_ref() == Some(&address)).then_some(address)
     }
 
-    /// Whether the master runs an earlier release, which does not check the client's permissions on forwarded requests.
-    /// False until this broker has replicated from a master (`has_journal` is `None` until then).
+    /// Whether this slave has connected to a master, and found that it does not check the client's permissions on
+    /// forwarded requests.
     pub(crate) fn skips_forwarded_permission_checks(&self) -> bool {
         self.has_journal.borrow().is_some() && self.authorizing_master.lock().is_none()
     }
@@ -185,8 +189,8 @@ impl Master {
         self.connection.borrow().clone()?.err()
     }
 
-    /// The health problem of a slave that is not replicating, including during its first attempt. If the master is
-    /// unreachable, the slave counts only as degraded, because it can still serve consumers.
+    /// The health problem of a slave that is not replicating, including during its first attempt. An error that needs
+    /// no operator, such as an unreachable master, leaves the slave only degraded: it can still serve consumers.
     pub(crate) fn replication_problem(&self) -> Option<Problem> {
         let (impact, reason) = match self.connection.borrow().clone() {
             Some(Ok(())) => return None,

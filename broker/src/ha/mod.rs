@@ -73,7 +73,7 @@ pub(crate) use users::{ReplicatedUsers, RequestHash, UsersFolderLock};
 
 /// Maximum number of log bytes sent or received at once. A chunk fits in the CPU cache while it is checked and copied.
 const CHUNK_LEN: i64 = 256 << 10;
-/// How often a slave renews its lease within the lease's duration. Each acknowledgement renews it.
+/// How many times a lease is renewed within its duration. Each acknowledgement of a slave renews it.
 const RENEWALS_PER_LEASE: u32 = 5;
 
 /// Keeps this broker's role, and copies the log from its master or to its slaves.

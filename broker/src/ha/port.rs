@@ -55,6 +55,7 @@ fn release_socket(port: u16) -> io::Result<unix::SocketAddr> {
     minimq_common::system::socket_without_file(&format!("minimq/port-for-slaves/{port}"))
 }
 
+/// If another broker holds the port of `addr` as its HA port, asks that broker to release it.
 pub(crate) async fn request_release(addr: SocketAddr) {
     let is_taken = reserve(addr).is_err_and(|e| e.kind() == io::ErrorKind::AddrInUse);
     let ask = || {

@@ -29,12 +29,11 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(3);
 const NAME_SERVER_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a slave may take to catch up with its paused master during a handover.
 pub(crate) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long the old master may be unreachable after it was told to step down. Releases up to 0.1.1 restart in order to
-/// step down.
+/// How long the old master has to confirm that it stepped down, counted from the pause of its sends. It is long,
+/// because mini-MQ 0.1.1 and earlier step down by restarting.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(15);
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
-/// A master may find at its start that another broker is master. It then waits this long for that broker to ask it to
-/// become a slave.
+/// How long a starting master waits to be demoted, if it finds that another broker has become master.
 const FOLLOW_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) struct PromotionOutcome {
@@ -95,15 +94,15 @@ impl Replication {
             });
         }
         self.refuse_if_unfit(force)?;
-        let elected_at_ms = self.election_time();
+        let elected_at_ms = self.promotion_timestamp();
         let local_id = self.config.get().broker.broker_id;
         let old_master = self.find_old_master(force)?;
         let handed_over = self
             .take_over_if_reachable(old_master.as_deref(), local_id, elected_at_ms, force)
             .await?;
         let role = self.role.files.role_as_master();
-        // The two brokers swap ids: this one gets the master id 0. If the old master has not handed over, save its
-        // address and new id for `notify_replaced_master`.
+        // The two brokers swap ids: this one gets the master id 0, and the old master gets `local_id`. If the old
+        // master has not handed over, `notify_replaced_master` tells it so later.
         let replaced = old_master.clone().filter(|_| !handed_over);
         let assigned = AssignedRole {
             elected_at_ms,
@@ -206,9 +205,9 @@ impl Replication {
         Ok(handed_over)
     }
 
-    /// The timestamp for this promotion. If two brokers claim to be master, the later timestamp wins. The result is
-    /// therefore made later than all known promotions, in case another broker's clock was ahead.
-    fn election_time(&self) -> i64 {
+    /// If two brokers claim to be master, the one with the later timestamp wins. The result is later than that of every
+    /// known promotion, even if another broker's clock was ahead.
+    fn promotion_timestamp(&self) -> i64 {
         let now = self.clock.now_ms();
         let epoch_state = self.store.log_store().epochs();
         let time = epoch_state.map_or(now, |epoch_state| epoch_state.promotion_time(now));
@@ -291,7 +290,8 @@ impl Replication {
         }
     }
 
-    /// Returns the end of the old master's log.
+    /// `HandOverRequest` lists the steps. `broker_id` is the id that the old master gets as a slave. Returns the end of
+    /// the old master's log.
     pub(super) async fn send_handover_step(
         &self,
         master: &str,
@@ -335,6 +335,7 @@ impl Replication {
         if self.config.get().is_slave() {
             return None;
         }
+        // Id 0 is the master's.
         let other = self.other_members().await.remove(&0)?;
         self.fetch_peer_state(&other)
             .await
