@@ -147,7 +147,7 @@ pub(crate) fn heartbeat(
     )
 }
 
-/// Creates the group and its retry topic if necessary, and adds the member. Returns the changes of its SQL filters.
+/// Creates the group and its retry topic if necessary, and adds the member. Returns the changes of the group's filters.
 fn register_consumer(
     broker: &Broker,
     consumer: &ConsumerData,

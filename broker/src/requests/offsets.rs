@@ -34,6 +34,7 @@ pub(crate) fn update(cx: &mut RequestContext<'_, '_>, request: &Command) -> Resu
     Ok(())
 }
 
+/// Here *confirmed* means that the sender awaits the answer.
 fn commit_kind(request: &Command) -> CommitKind {
     // RocketMQ's Go client never awaits the answer, but does not flag its commits as one-way.
     if request.is_oneway() || request.language == Language::Go {
@@ -71,10 +72,11 @@ pub(crate) fn query(cx: &mut RequestContext<'_, '_>, request: Command) -> Result
     Ok(())
 }
 
-/// Answers a query for which there is no committed offset. The answer "not found" lets the client choose where to
-/// start. With `setZeroIfNotFound=false`, that is always the answer.
+/// Handles a query for a queue in which the group has no offset. Answers with the queue's beginning if the group has to
+/// start there, unless `setZeroIfNotFound=false`. Otherwise answers "not found", which lets the client choose.
 ///
-/// A query with `STARTED_MS_AGO_FIELD` comes from another set's master, and announces when the group started there.
+/// Another set's master sends this query with `STARTED_MS_AGO_FIELD` to announce when the group started there. The
+/// group then starts at that time here too.
 fn query_without_offset(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: QueryConsumerOffsetRequest<'_> = request.header()?;
     let queue = GroupQueue::new(header.consumer_group, header.topic, header.queue_id);
@@ -98,6 +100,7 @@ fn query_without_offset(broker: &Arc<Broker>, request: &Command) -> Handled {
     ))
 }
 
+/// Lookups are remembered because they explain the offset of the consumer's next pull or commit.
 fn record_lookup(cx: &mut RequestContext<'_, '_>, queue: (&str, i32), lookup: Lookup) {
     let positions = &cx.broker.positions;
     positions.record_lookup(&mut cx.session.reads, queue, lookup);

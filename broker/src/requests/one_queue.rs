@@ -21,7 +21,8 @@ use super::reset::{
 
 const DEAD_LETTER_REASON: &str = "it blocked its queue, and an operator moved it here";
 
-/// With `header.dead_letter`, first makes the message at `from` a dead letter.
+/// Moves the group from the offset `header.from` to `header.to`. With `header.dead_letter`, first makes the message at
+/// `from` a dead letter.
 pub(crate) fn move_queue_offset(
     broker: &Arc<Broker>,
     request: &Command,
@@ -31,6 +32,7 @@ pub(crate) fn move_queue_offset(
     let group = header.group;
     let topic = header.topic;
     let queue_id = header.queue_id;
+    // Fail early if this broker cannot write changes.
     drop(broker.log.writer()?);
     let _guard = broker.retries.dead_letter_lock.lock();
     validate_move(broker, &header)?;
@@ -52,8 +54,8 @@ pub(crate) fn move_queue_offset(
         .receive_stats(group, topic, queue_id)
         .map(|stats| stats.cursor)
     {
-        // The group is in receive mode. A forward move ends the skipped messages that lie below the cursor, and moves
-        // the cursor past the other skipped ones. Messages outside the skipped range stay in flight.
+        // The group is in receive mode. A forward move ends the pending messages in `from..to`, and advances the cursor
+        // past the unread ones. Messages outside that range stay in flight.
         let steps = if header.from < header.to {
             vec![
                 Step::End(header.from..header.to.min(cursor).max(header.from)),

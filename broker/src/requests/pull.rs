@@ -36,7 +36,7 @@ enum Outcome {
     Throttled,
     /// This slave's queues may be outdated, so the consumer gets no messages and keeps its offset.
     Withheld,
-    /// The consumer gets no messages, and is told to go on at this offset.
+    /// After a seek, the consumer gets no messages, and is told to go on at this offset.
     Suggested(i64),
     /// The read has failed, or there is no room for another long poll's filter.
     Refused(Refusal),
@@ -77,6 +77,7 @@ fn decide(
     if must_withhold_messages(cx, plan) {
         return Outcome::Withheld;
     }
+    // `redirect` is set if the consumer has to continue at an offset other than the requested one.
     if let Some(Redirect::Suggest(offset)) = plan.redirect {
         return Outcome::Suggested(offset);
     }
@@ -162,10 +163,12 @@ fn poll_timeout(header: &PullMessageRequest<'_>, config: &BrokerConfig) -> Durat
 /// Whether this is a slave that must give the group no messages, for one of these reasons:
 /// - It has yet to catch up with its master.
 /// - It may have fallen behind again, and it forwards the group's commits to the master.
-/// - The group has to follow a seek, which only the master can end.
+/// - The group has a seek to follow, and only the master can record that it has done so.
 ///
-/// A slave that is behind may not know that the master has deleted and recreated the topic. An offset from the old
-/// topic, committed at the master, would make the group skip messages of the new topic.
+/// In the first two cases, the slave may not know that the master has deleted and recreated the topic. An offset from
+/// the old topic, committed at the master, would make the group skip messages of the new topic.
+///
+/// Admin tools commit no offsets, so they are exempt (`needs_current_queue`).
 fn must_withhold_messages(cx: &RequestContext<'_, '_>, plan: &PullPlan) -> bool {
     let broker = cx.broker;
     let is_behind = broker.log.has_yet_to_catch_up()

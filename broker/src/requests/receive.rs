@@ -32,8 +32,8 @@ use super::sdk_client::{record_client_activity, sdk_identity};
 
 const MAX_POLL_MS: i64 = 600_000;
 
-/// A checksum of group and topic, carried in each receipt handle as `revive_qid`, to detect handles of another group or
-/// topic. It is never 999, which marks ordered consumption in RocketMQ 5.x.
+/// A checksum that detects receipt handles of another group or topic. Each handle carries it in place of RocketMQ's
+/// `revive_qid`. It is never 999, which marks ordered consumption in RocketMQ 5.x.
 pub(super) fn group_topic_checksum(group: &str, topic: &str) -> i32 {
     let mut sum = crc32fast::Hasher::new();
     [group, "@", topic]
@@ -151,8 +151,8 @@ pub(crate) fn receive(cx: &mut RequestContext<'_, '_>, request: &Command) -> Res
     Ok(())
 }
 
-/// Answers with the received messages. The header lists their offsets in RocketMQ's formats, `0 queueId firstOffset`
-/// and `0 queueId offset,offset,…`, with `;` between queues.
+/// The header lists the offsets of the received messages in RocketMQ's formats, `0 queueId firstOffset` and
+/// `0 queueId offset,offset,…`, with `;` between queues. The `0` means "not from a retry topic".
 fn respond(responder: Responder, invisible_time: i64, revive_qid: i32, batch: &ReceivedBatch) {
     let mut starts = Vec::new();
     let mut offsets = Vec::new();
@@ -181,8 +181,8 @@ fn respond(responder: Responder, invisible_time: i64, revive_qid: i32, batch: &R
     responder.respond_head(response::SUCCESS, Some("FOUND"), Some(&header), records);
 }
 
-/// Sends a refusal with a pop header, which RocketMQ's clients read even for codes 209 and 210 (polling full, polling
-/// timeout).
+/// Adds a `PopMessageResponse` to the refusal, because RocketMQ's clients read that header even for codes 209 and 210
+/// (polling full, polling timeout).
 fn refuse(responder: Responder, invisible_time: i64, refusal: &Refusal) {
     let header = PopMessageResponse {
         invisible_time,
@@ -298,8 +298,8 @@ const REDELIVERED: &str =
 const NOT_IN_FLIGHT: &str = "the receipt handle is stale: the message is not in flight, since the group was reset, the \
     topic deleted or the master changed";
 
-/// Adds the number of handles that had no effect, and a remark, to a successful answer. The code stays `SUCCESS`,
-/// because RocketMQ's clients expect that for a late acknowledgement.
+/// Adds a remark and the number of handles that had no effect: `stale` ones are from an earlier delivery, and `unknown`
+/// ones match no delivery. This leaves the code `SUCCESS`, which RocketMQ's clients expect for a late acknowledgement.
 fn with_stale_count(answer: Command, settled: SettleResult) -> Command {
     match settled.stale + settled.unknown {
         0 => answer,

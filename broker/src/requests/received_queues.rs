@@ -1,4 +1,5 @@
-//! The admin request for the state of a consumer group that receives.
+//! The admin request that reports, for a group in receive mode, how many messages of each queue are in flight or have
+//! yet to be delivered.
 
 use std::sync::Arc;
 
@@ -20,11 +21,13 @@ pub(crate) fn received_queues(broker: &Arc<Broker>, request: &Command, rights: &
     let mut queues = Vec::new();
     topics.retain(|topic| rights.sees_group_in_topic(group, topic));
     topics.sort();
+    // Whether the group has reached a limit on messages in flight.
     let at_limit = broker
         .receives
         .remaining_capacity(group, &broker.config.get())
         <= 0;
     for topic in topics {
+        // Whether this is a FIFO topic that the group receives without ordering.
         let unordered = broker
             .receives
             .workers

@@ -34,6 +34,7 @@ pub(super) fn count(broker: &Arc<Broker>, request: &Command) -> Handled {
     let mut topics = query.first_queues.unwrap_or_else(|| all_topics(broker));
     let mut counter = RemainsCounter {
         broker,
+        // Members of broadcasting groups keep their own offsets, so they have to be asked.
         broadcasters: BroadcastOffsets::ask(broker, |topic| topics.contains_key(topic)),
         stored_queues: if query.with_removed_queues {
             broker.store.log_store().queue_counts()
@@ -55,17 +56,17 @@ pub(super) fn count(broker: &Arc<Broker>, request: &Command) -> Handled {
         // to the dead letters. Counting these places in that order may see a message twice, but cannot miss it. So
         // `extend_census`, which counts the waiting messages, runs both before and after the topics are counted. Its
         // second call adds only the messages that have begun to wait since the first.
-        let mut internal_counts = Census::default();
+        let mut waiting_census = Census::default();
         wait_for_dispatch(broker)?;
         broker
             .waiting
-            .extend_census(&mut internal_counts, &is_counted)?;
+            .extend_census(&mut waiting_census, &is_counted)?;
         counter.count_unconsumed(&topics);
         wait_for_dispatch(broker)?;
         broker
             .waiting
-            .extend_census(&mut internal_counts, &is_counted)?;
-        counter.items.extend(internal_counts.into_items());
+            .extend_census(&mut waiting_census, &is_counted)?;
+        counter.items.extend(waiting_census.into_items());
         counter.count_retained(&topics)?;
         if is_whole_set || topics.keys().any(|topic| needs_archive(broker, topic)) {
             counter.report_unlisted_in_archive();
@@ -80,6 +81,7 @@ pub(super) fn count(broker: &Arc<Broker>, request: &Command) -> Handled {
             );
         }
     }
+    // The answer also names the counted topics that a broadcasting group reads.
     topics.retain(|topic, _| counter.broadcasters.groups_of(topic).next().is_some());
     let mut remains = Remains::default();
     remains.broadcast_topics = topics.into_keys().collect();
@@ -117,9 +119,8 @@ fn all_topics(broker: &Broker) -> FirstQueues {
         .collect()
 }
 
-/// Finds the groups that consume by POP a topic whose queues are all removed, and returns their retry and dead-letter
-/// topics. Such a group fetches its retries and replayed dead letters only from sets that have the original topic, so
-/// those messages would be lost too.
+/// A group in receive mode fetches its retries and replayed dead letters only from sets that have the original topic.
+/// So if a topic loses all its queues here, the retry and dead-letter topics of such groups must be counted too.
 fn retry_and_dlq_topics_of_pop_groups(broker: &Broker, topics: &FirstQueues) -> FirstQueues {
     let mut found = FirstQueues::new();
     for (topic, _) in topics
@@ -188,7 +189,7 @@ impl RemainsCounter<'_> {
             let Range { start, end } = queue.offsets;
             let undispatched =
                 (end - self.broker.store.reader().max_offset(topic, queue.id).get()).max(0);
-            let waiting = match positions.receive_stats(group, topic, queue.id) {
+            let unread = match positions.receive_stats(group, topic, queue.id) {
                 // `pop_stats` lacks the messages that are not dispatched yet, so they are added below.
                 Some(pop_stats) => {
                     // When the last message in flight becomes visible again.
@@ -211,8 +212,8 @@ impl RemainsCounter<'_> {
                     end - position.max(start)
                 }
             };
-            if waiting > 0 {
-                lag.count += waiting;
+            if unread > 0 {
+                lag.count += unread;
                 lag.ends_ms = lag.ends_ms.max(self.expiry_ms(topic, queue.id, end - 1));
             }
         }

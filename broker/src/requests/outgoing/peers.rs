@@ -374,10 +374,10 @@ impl Peers for RemotePeers {
         if extras.cannot_write {
             request.ext.push(CANNOT_WRITE, "true");
         }
-        let vitals = extras.health.to_wire();
+        let health = extras.health.to_wire();
         request
             .ext
-            .push(HEALTH_FIELD, &String::from_utf8_lossy(&vitals));
+            .push(HEALTH_FIELD, &String::from_utf8_lossy(&health));
         self.call(server, request, |answer| {
             let owned = |text: Cow<'_, str>| Cow::Owned(text.into_owned());
             let header = answer.header::<ReportMemberResponse<'_>>().ok();
@@ -391,9 +391,9 @@ impl Peers for RemotePeers {
                 step_down: header.step_down,
                 time: header.time,
             });
-            let verdict = answer.ext.get(UNHEALTHY_MEMBERS_FIELD);
+            let field = answer.ext.get(UNHEALTHY_MEMBERS_FIELD);
             let unhealthy_members =
-                verdict.and_then(|json| UnhealthyMembers::from_json(json.as_bytes()).ok());
+                field.and_then(|json| UnhealthyMembers::from_json(json.as_bytes()).ok());
             Ok(header.map(|header| HeartbeatAnswer {
                 header,
                 unhealthy_members,

@@ -1,15 +1,17 @@
-//! Finds the *readers* of each topic, the groups that consume it at other broker sets. `consume/positions/new_sets.rs`
-//! says why they matter, and how a group that was mistaken for a new one is rewound. The task runs *discovery rounds*:
+//! Finds the *readers* of each topic, the groups that consume it at other broker sets. Unlike a new group, a reader
+//! must start this set's queues at the beginning (see `consume/positions/new_sets.rs`). The task runs *discovery
+//! rounds*:
 //!
 //! 1. `find_sets` gets the other broker sets from the name servers.
-//! 2. `ask_sets` asks those sets for their readers, and *adopts* each reader: gives it offsets at the beginning of the
-//!    queues here.
-//! 3. `publish` records in `positions.new_sets` the topics about which all sets have answered. The handlers of offset
-//!    requests read that record. On any other topic, every group without offsets starts at the beginning.
+//! 2. `announce_starts` tells them about new groups that have started here.
+//! 3. `ask_sets` asks them for their readers, and *adopts* each reader: gives it offsets at the beginning of the queues
+//!    here.
+//! 4. `publish` gives the request handlers the topics that are answered by all sets. Until a topic is published, any
+//!    group without offsets may be a reader, and so starts at the beginning.
 //!
 //! Each set is asked about each topic once, as early as possible: a group that appears after the answer really is new,
-//! and chooses its own start. A topic is *pending* until a set has answered about it. That state is not persisted, so a
-//! new master asks again.
+//! and chooses its own start. A topic is *pending* at a set until that set has answered about it. That state is not
+//! persisted, so a new master asks again.
 //!
 //! The first request to a set is a *greeting*, which makes that set run its own discovery and find this one.
 
@@ -102,8 +104,8 @@ pub(crate) fn adopt_readers(
     broker: Arc<Broker>,
     peers: Arc<dyn Peers>,
 ) -> impl Future<Output = ()> {
-    // Mark the task as running before it is first polled, so that offset requests that arrive earlier wait for a round
-    // too.
+    // `Some` marks the task as running. Set it before the first poll, so that requests that arrive earlier wait for a
+    // round too.
     broker
         .positions
         .new_sets
@@ -128,7 +130,7 @@ pub(crate) fn adopt_readers(
 
 async fn repeat_rounds(client: DiscoveryClient<'_>) {
     let broker = client.broker;
-    let progress_state = &broker.positions.new_sets;
+    let new_sets = &broker.positions.new_sets;
     let registered = &broker.registration.registered;
     let mut discovery = Discovery {
         client,
@@ -143,31 +145,26 @@ async fn repeat_rounds(client: DiscoveryClient<'_>) {
     broker.registration.wait_until_registered().await;
     loop {
         let registration = registered.get();
-        let has_routes = discovery.find_sets().await;
+        let has_found_sets = discovery.find_sets().await;
         discovery.announce_starts().await;
         let failure = discovery.ask_sets().await.err();
         discovery.publish();
         let mut pause = DISCOVERY_INTERVAL;
-        if has_routes && failure.is_none() {
+        if has_found_sets && failure.is_none() {
             backoff = INITIAL_BACKOFF;
         } else {
             pause = backoff;
             backoff = DISCOVERY_INTERVAL.min(backoff * 2);
         }
-        let previous_failure = std::mem::replace(&mut *progress_state.failure.lock(), failure);
-        if let Some(problem) = progress_state
-            .problem()
-            .filter(|_| previous_failure.is_none())
-        {
+        let previous_failure = std::mem::replace(&mut *new_sets.failure.lock(), failure);
+        if let Some(problem) = new_sets.problem().filter(|_| previous_failure.is_none()) {
             tracing::warn!("{problem}");
         }
-        progress_state
-            .last_covered_registration
-            .set(Some(registration));
+        new_sets.last_covered_registration.set(Some(registration));
         tokio::select! {
             biased;
             _ = registered.until(|latest| latest != registration) => {}
-            () = progress_state.has_news.notified() => {}
+            () = new_sets.has_news.notified() => {}
             () = tokio::time::sleep(pause) => {}
         }
     }
@@ -176,19 +173,19 @@ async fn repeat_rounds(client: DiscoveryClient<'_>) {
 impl Discovery<'_> {
     /// Returns `false` if no name server has answered.
     async fn find_sets(&mut self) -> bool {
-        let Some(routes) = self.client.other_sets().await else {
+        let Some(listed) = self.client.other_sets().await else {
             return false;
         };
         let sets = self.sets.get_or_insert_default();
         sets.values_mut().for_each(|set| set.addresses.clear());
-        for (name, route) in routes {
+        for (name, data) in listed {
             let set = sets.entry(name).or_insert_with(|| OtherSet {
                 addresses: BTreeMap::new(),
                 last_listed: Instant::now(),
                 pending_topics: self.topics.keys().cloned().collect(),
                 is_greeted: false,
             });
-            set.addresses = route.broker_addrs;
+            set.addresses = data.broker_addrs;
             set.last_listed = Instant::now();
         }
         // Keep a set that the name servers no longer list, since it may return, unless the catalog says that it is
@@ -203,9 +200,8 @@ impl Discovery<'_> {
         true
     }
 
-    /// Tells the other masters about the groups that have started here. If a set misses the announcement, it chooses
-    /// the group's start itself when the group first reads there. If that set has restarted by then, it starts the
-    /// group at the beginning.
+    /// Tells the other masters about the groups that have started here. An announcement is not repeated. A set that
+    /// misses it chooses the group's start itself, when the group first reads there.
     async fn announce_starts(&self) {
         let DiscoveryClient { broker, peers } = self.client;
         let started = std::mem::take(&mut *broker.positions.new_sets.unannounced.lock());
@@ -285,8 +281,8 @@ impl Discovery<'_> {
                 .get(&name)
                 .filter(|_| !is_slave && self.client.is_application_topic(&name))
                 .map(|topic| perm::is_readable(topic.perm) && topic.read_queue_nums > 0);
-            // A topic that has become readable is asked about again: groups may have started elsewhere while its queues
-            // here were hidden from them.
+            // A recreated topic is asked about again. So is one that has become readable: groups may have started
+            // elsewhere while its queues here were hidden from them.
             let is_outdated = self.topics.get(&name).is_some_and(|was_readable| {
                 deleted.contains(&name)
                     || is_readable.is_none_or(|is_readable| is_readable && !was_readable)
@@ -315,9 +311,9 @@ impl Discovery<'_> {
         for set in self.sets.iter_mut().flat_map(BTreeMap::values_mut) {
             set.pending_topics.remove(name);
         }
-        let progress_state = &self.client.broker.positions.new_sets;
-        progress_state.unwritten_starts.remove_topic(name);
-        if let KnownReaders::Of(topics) = &mut *progress_state.known_readers.lock() {
+        let new_sets = &self.client.broker.positions.new_sets;
+        new_sets.unwritten_starts.remove_topic(name);
+        if let KnownReaders::Of(topics) = &mut *new_sets.known_readers.lock() {
             topics.remove(name);
         }
     }
@@ -327,14 +323,14 @@ impl Discovery<'_> {
         let mut checked = std::mem::take(&mut self.unpublished_topics);
         let Some(sets) = &self.sets else { return };
         let broker = self.client.broker;
-        let progress_state = &broker.positions.new_sets;
+        let new_sets = &broker.positions.new_sets;
         let (names, sets): (BTreeSet<String>, Vec<&OtherSet>) = sets
             .iter()
             .filter(|(_, set)| set.is_recently_listed())
             .map(|(name, set)| (name.clone(), set))
             .unzip();
         // A set that appears or leaves affects every topic.
-        let have_sets_changed = *progress_state.asked_sets.lock() != names;
+        let have_sets_changed = *new_sets.asked_sets.lock() != names;
         if have_sets_changed {
             checked.extend(broker.topics.names_where(|_| true));
         }
@@ -343,10 +339,11 @@ impl Discovery<'_> {
                 if self.topics.contains_key(topic) {
                     !sets.iter().any(|set| set.pending_topics.contains(topic))
                 } else {
+                    // No set is asked about system and retry topics.
                     !self.client.is_application_topic(topic) && broker.topics.contains(topic)
                 }
             });
-        match &mut *progress_state.known_readers.lock() {
+        match &mut *new_sets.known_readers.lock() {
             published if sets.is_empty() => *published = KnownReaders::OfAllTopics,
             KnownReaders::Of(topics) if !have_sets_changed => {
                 topics.extend(known);
@@ -356,7 +353,7 @@ impl Discovery<'_> {
             }
             published => *published = KnownReaders::Of(known),
         }
-        *progress_state.asked_sets.lock() = names;
+        *new_sets.asked_sets.lock() = names;
         let pending = unknown
             .into_iter()
             .filter(|topic| self.topics.contains_key(topic));
@@ -369,8 +366,8 @@ impl OtherSet {
         !self.addresses.is_empty() || self.last_listed.elapsed() < MAX_ABSENCE
     }
 
-    /// Greets the other set while this master has no topics to ask about. Without the greeting, that set would learn of
-    /// this set only much later. It could then mistake this new set for an old one that had been unreachable.
+    /// Greets the other set while this master has no topics to ask about. Otherwise that set would learn of this one
+    /// only much later, and might needlessly rewind the groups that have started there meanwhile.
     async fn greet(&mut self, client: DiscoveryClient<'_>) {
         if !self.is_greeted
             && !client.broker.config.get().is_slave()
@@ -497,8 +494,8 @@ impl DiscoveryClient<'_> {
             return Ok(());
         }
         let broker = self.broker.clone();
-        let has_skipped = self.has_skipped(set, member, reader).await?;
-        if !has_skipped && broker.offsets.has_offsets(&group, &topic) {
+        let was_mistaken_for_new = self.was_mistaken_for_new(set, member, reader).await?;
+        if !was_mistaken_for_new && broker.offsets.has_offsets(&group, &topic) {
             return Ok(());
         }
         // Create the group's retry topic if the other set has it, because tools ask for a group's lag only at the
@@ -507,7 +504,7 @@ impl DiscoveryClient<'_> {
         let lacks_retry_topic = !broker.topics.contains(&retry_topic)
             && self.peers.has_topic(member, &retry_topic).await?;
         let write_offsets = move || {
-            if has_skipped {
+            if was_mistaken_for_new {
                 broker.positions.rewind_reader(&group, &topic)?;
             } else {
                 broker.positions.adopt_reader(&group, &topic)?;
@@ -531,10 +528,9 @@ impl DiscoveryClient<'_> {
             .map_err(AdoptionError::Refused)
     }
 
-    /// Whether the group was mistaken for a new one here, and so may have skipped messages. That is so if the group
-    /// started here before `set` had answered, and `set` already existed then. A message at `set` that is older than
-    /// the group's start proves that the set existed.
-    async fn has_skipped(
+    /// A reader was mistaken for a new group if it started here before `set` had answered, and `set` already existed
+    /// then. A message at `set` that is older than the group's start proves that the set existed.
+    async fn was_mistaken_for_new(
         self,
         set: &str,
         member: Target<'_>,

@@ -95,6 +95,7 @@ fn due_ms(broker: &Broker, record: &MessageView) -> Option<i64> {
     match record.topic() {
         name::TIMER_TOPIC => stored_due_ms(record.properties()),
         name::SCHEDULE_TOPIC => {
+            // Queue 0 holds delay level 1.
             let delay_ms = broker
                 .delay_levels
                 .delay_ms(record.queue_id().saturating_add(1))?;
