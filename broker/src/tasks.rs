@@ -21,7 +21,7 @@ use crate::services::Broker;
 
 /// Interval of the journal task, which writes offset commits in batches.
 const JOURNAL_TICK: Duration = Duration::from_millis(100);
-/// Interval of the periodic scans: for expired clients and filter servers, lost messages and consumer lag.
+/// Interval of the periodic scans, such as those for silent clients and for consumer lag.
 const SCAN_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Boxed, so that the code that spawns a task is compiled only once.
@@ -35,8 +35,8 @@ impl Broker {
             Box::pin(compare_attachments(self.clone(), attachment_check)),
             Box::pin(precompile_filters(self.clone())),
             Box::pin(send_notices(self.clone())),
-            Box::pin(expire_clients(self.clone())),
-            Box::pin(count_losses(self.clone())),
+            Box::pin(expire_clients_and_leftovers(self.clone())),
+            Box::pin(count_deleted_unconsumed(self.clone())),
             Box::pin(sample_lags_and_sizes(self.clone())),
             Box::pin(self.pulls.clone().answer_due_pulls()),
             Box::pin(export_tables(self.clone())),
@@ -56,7 +56,7 @@ impl Broker {
         self.spawn_all([
             Box::pin(maintain_journal(self.clone())),
             Box::pin(self.log.clone().run_expiry_clock(self.stopping.clone())),
-            // Gives groups that read a topic on other brokers their offsets on this one.
+            // When a topic is extended to this set, its existing groups must read the new queues from the beginning.
             Box::pin(adopt_readers(self.clone(), self.registrar.peers.clone())),
             Box::pin(self.archiver.clone().run()),
             Box::pin(self.transactions.clone().check_transactions()),
@@ -107,10 +107,10 @@ async fn maintain_journal(broker: Arc<Broker>) {
         .await
         .is_some()
     {
-        // A slave gets the broker keys through the journal. Refresh them first, since they determine what retention may
-        // delete.
+        // Refresh the broker keys first, since they determine how much of the log may be deleted. On a slave, the
+        // journal may have changed them.
         broker.catalog.keys.refresh();
-        // The argument says whether this broker expects its tables from a master's journal.
+        // A slave whose master writes a journal holds the whole log for the archive until it has loaded that journal.
         archive_hold
             .advance(broker.config.get().is_slave() && broker.master.writes_journal())
             .await;
@@ -159,7 +159,7 @@ async fn sample_statistics(broker: Arc<Broker>) {
         .await;
 }
 
-async fn count_losses(broker: Arc<Broker>) {
+async fn count_deleted_unconsumed(broker: Arc<Broker>) {
     while sleep_unless_stopping(&broker.stopping, SCAN_INTERVAL).await {
         let positions = broker.positions.clone();
         // The join fails only if the runtime shuts down.
@@ -179,7 +179,7 @@ async fn sample_lags_and_sizes(broker: Arc<Broker>) {
     }
 }
 
-async fn expire_clients(broker: Arc<Broker>) {
+async fn expire_clients_and_leftovers(broker: Arc<Broker>) {
     while sleep_unless_stopping(&broker.stopping, SCAN_INTERVAL).await {
         let now_ms = broker.clock.now_ms();
         broker.locking.free_expired_locks();
@@ -215,13 +215,13 @@ async fn expire_filter_servers(broker: Arc<Broker>) {
 
 /// Periodically removes lagging slaves from the in-sync set, and saves that set.
 ///
-/// After a restart, messages that no slave has confirmed are hidden from consumers. This task also wakes the long polls
-/// when these messages become visible.
+/// After a restart, the store hides the messages above the saved high watermark until slaves confirm them. This task
+/// wakes the long polls when these messages become visible.
 async fn watch_slaves(broker: Arc<Broker>) {
     let mut hides_messages = broker.store.hides_messages();
     loop {
         let max_lag = broker.config.get().store.ha_max_time_slave_not_catchup;
-        // Check several times within the allowed lag, and no later than when the master's lease expires.
+        // Check several times within the allowed lag, and also when a slave's lease expires.
         let period = Duration::from_millis((max_lag / 8).min(500));
         tokio::select! {
             biased;
@@ -230,6 +230,7 @@ async fn watch_slaves(broker: Arc<Broker>) {
         }
         broker.slaves.refresh(&broker.config.get());
         broker.replication.report_in_sync_change();
+        // Tell the health check whether this broker has been able to store messages since it started.
         broker.update_has_worked();
         // The hidden messages have just become visible.
         if std::mem::replace(&mut hides_messages, broker.store.hides_messages()) && !hides_messages
@@ -240,7 +241,7 @@ async fn watch_slaves(broker: Arc<Broker>) {
         // If this fails, the next round tries again.
         let _ = in_thread(move || {
             if !hides_messages {
-                // Clear the persisted high watermark, so that the next start does not hide these messages again.
+                // Clear the saved high watermark, so that the next start does not hide these messages again.
                 broker.store.log_store().forget_shown()?;
             }
             broker.replication.check_restore_timeout()?;

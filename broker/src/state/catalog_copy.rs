@@ -137,8 +137,7 @@ impl CatalogCopy {
             }
             CatalogCopyEdit::Complete(version) => content.version = Some(version),
             CatalogCopyEdit::Clear => {
-                // Empty the copy, but keep the broker keys: they stay in effect, and have no other table. Their
-                // revision becomes `ABSENT`.
+                // Keep the broker keys, without their revisions. They stay in effect, and no other table holds them.
                 for (name, entry) in std::mem::take(content).broker_keys {
                     content.insert(Entry::new(
                         Kind::BrokerKey.key(&name),

@@ -86,7 +86,7 @@ impl DelayQueue {
         self.arrivals.load(Ordering::Acquire)
     }
 
-    /// Sleeps until `is_done` returns true, for at most `timeout`. Checks it after each new message.
+    /// Sleeps until `is_done` returns true, for at most `timeout`. Each new message triggers a call of `is_done`.
     pub(crate) fn wait(&self, timeout: Duration, is_done: impl FnMut() -> bool) {
         self.arrival_signal.wait(timeout, is_done);
     }

@@ -25,7 +25,7 @@ pub(crate) struct ActiveAttachment {
     pub(crate) on_error: OnError,
     /// The module's code. Empty if the attachment is an expression, or if the module is missing.
     pub(crate) module: Bytes,
-    /// Runtime stats. The fields `attachment` and `mismatches` stay empty here; `to_body` fills them in.
+    /// Runtime stats. `stats.attachment` and `stats.mismatches` stay empty here; `to_body` fills them in.
     pub(crate) stats: Mutex<AttachedFilter>,
     pub(crate) mismatches: Mutex<Mismatches>,
     /// How many messages the filter read for each one that it kept, in its last batch. At least 1.

@@ -9,8 +9,8 @@ use crate::base::Mutex;
 
 use super::ranges::Ranges;
 
-/// Maximum number of ranges that are kept after their first half messages have been deleted. Consecutive ended
-/// transactions share a range; only an open or abandoned transaction separates two ranges.
+/// Maximum number of ranges that are kept for deleted half messages. Consecutive ended transactions share a range; only
+/// an open or abandoned transaction separates two ranges.
 const MAX_OLD_RANGES: usize = 1 << 16;
 
 #[derive(Debug, Default)]

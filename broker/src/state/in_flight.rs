@@ -26,7 +26,8 @@ type ByGroupAndTopic<T> = HashMap<Arc<str>, HashMap<Arc<str>, T>>;
 struct TableContent {
     entries: ByGroupAndTopic<InFlightTopic>,
     pending: PendingCounts,
-    /// `None` for pull mode. For POP mode, the number of other members with which each consumer shares its queues.
+    /// `None` for pull mode. For POP mode, the *share*: the number of other members with which each consumer shares its
+    /// queues.
     modes: ByGroupAndTopic<Option<i32>>,
 }
 
@@ -173,7 +174,6 @@ impl InFlightTable {
         )
     }
 
-    /// Each change has at most `max_steps` steps.
     pub(crate) fn snapshot_items(&self, max_steps: usize) -> impl Iterator<Item = Vec<Change>> {
         let content = self.0.read();
         let entries = group_topic_pairs(&content.entries)

@@ -1,6 +1,8 @@
 //! The state of one receiving group in one queue.
 //!
-//! In ordered consumption, only the first pending message of each message group (ordering key) may be delivered.
+//! A pending run may be delivered after its *due time*, normally the end of its invisible time. In ordered consumption,
+//! each run is a single message, and only the first pending message of each message group (ordering key) may be
+//! delivered.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -24,13 +26,12 @@ pub(crate) struct InFlightQueue {
     cursor: i64,
     /// The pending runs, keyed by their first offset.
     runs: BTreeMap<i64, PendingRun>,
-    /// The runs that can be delivered when they are due, as (due time, first offset). Lacks the runs that wait for an
-    /// earlier message of their message group.
+    /// (Due time, first offset) of each run, except those that wait for an earlier message of their message group.
     due: BTreeSet<(i64, i64)>,
-    /// (Message group hash, offset) of each ordered run.
+    /// (Message group hash, offset) of each ordered run. Unordered runs have the hash 0.
     by_message_group: BTreeSet<(u32, i64)>,
     pending_count: i64,
-    /// The number of pending messages whose `attempts` is 0.
+    /// The number of pending messages with no delivery attempt, such as ordered ones that wait for their turn.
     untried_count: i64,
 }
 
@@ -110,11 +111,11 @@ impl InFlightQueue {
     /// Classifies a receipt handle, which names a message by its `offset` and a delivery by its time, `pop_ms`.
     pub(crate) fn receipt_status(&self, offset: i64, pop_ms: i64) -> ReceiptStatus {
         match self.pending_at(offset) {
+            // The message has never been delivered.
             Some(run) if run.delivered_ms == 0 => ReceiptStatus::Unknown,
             Some(run) if pop_ms < run.delivered_ms => ReceiptStatus::Stale,
-            // The handle is newer than this message's last delivery. It may belong to another message that had this
-            // offset before a topic deletion or a failover. Such a handle looks newer if the clock was ahead when it
-            // was issued.
+            // The handle is newer than this message's last delivery. A broker whose clock was ahead may have issued it
+            // for another message, which had this offset before a topic deletion or a failover.
             Some(run) if pop_ms > run.delivered_ms => ReceiptStatus::Unknown,
             Some(run) => ReceiptStatus::Current(run),
             None if (0..self.cursor).contains(&offset) => ReceiptStatus::Ended,

@@ -74,8 +74,9 @@ impl QueueLocks {
         queues.iter().filter(is_free).cloned().collect()
     }
 
-    /// Renews the client's locks on `queues`, but takes no new lock. Returns `(queue, is_free)` pairs: `false` for a
-    /// renewed lock, and `true` for a queue that nobody holds. Omits queues that another client holds.
+    /// Renews the client's locks on `queues`, but takes no new lock. Returns `(queue, false)` for each renewed lock,
+    /// and `(queue, true)` for each free queue, which is unlocked or has another client's expired lock. Omits the
+    /// queues that other clients hold.
     pub(crate) fn renew(
         &self,
         group: &str,
@@ -85,7 +86,7 @@ impl QueueLocks {
     ) -> Vec<(MessageQueue, bool)> {
         let mut groups = self.groups.lock();
         let mut locks = groups.get_mut(group);
-        let mut claim =
+        let mut renew_one =
             |queue: MessageQueue| match locks.as_mut().and_then(|locks| locks.get_mut(&queue)) {
                 Some(lock) if lock.client_id == client_id => {
                     lock.refreshed_ms = now_ms;
@@ -94,7 +95,7 @@ impl QueueLocks {
                 Some(lock) if !lock.is_expired(now_ms) => None,
                 _ => Some((queue, true)),
             };
-        queues.into_iter().filter_map(&mut claim).collect()
+        queues.into_iter().filter_map(&mut renew_one).collect()
     }
 
     /// Counts every lock as renewed at `time_ms`. The journal has no renewals, so on a new master the locks that are in
@@ -113,6 +114,7 @@ impl QueueLocks {
         lock.is_some_and(|lock| lock.client_id == client_id)
     }
 
+    /// A `holder` of `None` releases the lock.
     pub(crate) fn set(
         &self,
         group: String,

@@ -2,8 +2,8 @@
 //! here. Nothing in this module writes to the log.
 //!
 //! Most tables have two methods in common. `snapshot_items` (or `changes`) yields the changes that rebuild the table,
-//! and reads the table lazily (see `Tables::snapshot`). `swap` exchanges the contents of two tables. No other thread
-//! may be using the second one.
+//! and reads the table lazily (see `Tables::snapshot`). `swap(other)` exchanges the contents of two tables. No other
+//! thread may be using `other`.
 
 mod account_quotas;
 mod ages;

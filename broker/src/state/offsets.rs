@@ -22,7 +22,7 @@ pub struct OffsetTable {
     content: RwLock<Content>,
     /// Rises with every change.
     change_count: AtomicI64,
-    /// When the refusal of a new offset was last logged, ms since 1970.
+    /// When `should_log_refusal` last returned true, ms since 1970.
     refusal_logged_ms: AtomicI64,
     slave_commits: Mutex<SlaveCommits>,
 }
@@ -360,8 +360,8 @@ impl OffsetTable {
     /// the number of corrections.
     pub(crate) fn correct(&self, corrected: impl Fn(&str, i32, i64) -> Option<i64>) -> usize {
         let mut count = 0;
-        let is_offset = |group: &str| group != HANDLED_GROUP;
-        for (group, topic, queues) in self.all().filter(|(group, ..)| is_offset(group)) {
+        let is_real_group = |group: &str| group != HANDLED_GROUP;
+        for (group, topic, queues) in self.all().filter(|(group, ..)| is_real_group(group)) {
             for (queue_id, offset) in queues {
                 if let Some(new_offset) = corrected(&topic, queue_id, offset) {
                     self.commit(&group, &topic, queue_id, new_offset);

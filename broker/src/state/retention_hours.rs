@@ -1,7 +1,7 @@
 //! Computes how many hours a topic's messages are kept.
 //!
-//! A broker's settings can differ between replicas and between restarts, so they must not shorten the recorded
-//! retention. Only an admin request can shorten it.
+//! A broker's settings can differ between replicas and between restarts, so the effective retention is never shorter
+//! than the recorded one. Only an admin request can shorten the recorded retention.
 
 use minimq_protocol::body::FullTopic;
 use minimq_protocol::internal::attributes::RESERVE_TIME;
@@ -22,8 +22,8 @@ impl Tables {
             .unwrap_or(0)
     }
 
-    /// The retention requested by `reserve.time` or `deadLetterReserveTime`. Without either it is `fileReservedTime`,
-    /// or the retention that a retry topic inherits if that is longer.
+    /// The topic's attribute `reserve.time` comes first, and then, for a dead-letter topic, `deadLetterReserveTime`. If
+    /// neither is set, `fileReservedTime` applies. A retry topic may then inherit a longer retention.
     pub(crate) fn configured_retention_hours(
         &self,
         config: &BrokerConfig,
@@ -66,7 +66,7 @@ impl Tables {
     }
 
     /// The retention that a retry topic inherits: the longest among the archived topics that its group reads. `None` if
-    /// `retry_topic` is not a retry topic, or the group reads no other topic.
+    /// `retry_topic` is not a retry topic, or is the only topic that its group reads.
     fn inherited_hours(&self, config: &BrokerConfig, retry_topic: &str) -> Option<i64> {
         let topics = self
             .offsets

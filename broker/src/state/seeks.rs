@@ -27,6 +27,7 @@ impl Seeks {
         } else {
             &pending - &change.queue_ids
         };
+        // Store the result as the change that would rebuild it.
         change.is_pending = true;
         if change.queue_ids.is_empty() {
             self.0.remove(&change.group, &change.topic);

@@ -10,8 +10,7 @@ use minimq_protocol::internal::attributes::AttributeError;
 
 use crate::base::{HashMap, RwLock};
 
-/// The history remembers the names of the items in this many latest changes. A reader that is further behind has to
-/// read the whole table.
+/// Maximum number of changes in the history. A reader that is further behind has to read the whole table.
 const MAX_HISTORY: usize = 1024;
 
 /// An item of a table: a topic or a group.

@@ -51,9 +51,8 @@ pub(crate) struct Tables {
     pub(crate) timers: FinishedTimers,
     pub(crate) deployed: Arc<DeployedFilterTable>,
     pub(crate) in_flight: InFlightTable,
-    /// The consumers' SQL filters. Unlike the other tables, this one is also changed outside the journal: each broker
-    /// registers and removes filters itself, since it computes its own filter bitmaps. That is why loading a snapshot
-    /// adds filters, but removes none.
+    /// The consumers' SQL filters. Each broker computes its own stored bits, so it also registers and removes these
+    /// filters outside the journal. Loading a snapshot only adds to this table.
     pub(crate) filters: Arc<RegisteredFilters>,
 }
 
@@ -182,8 +181,8 @@ impl Tables {
     /// together. A change has at most `max_queues` offsets, or `max_part_len` bytes of a filter module.
     ///
     /// Other changes may be written to the journal between two items, and a stale item would undo them. So each item is
-    /// read from its table only when the iterator reaches it. Only the SQL filters and `progress` are read up front,
-    /// since their changes give the same result in any order.
+    /// read from its table only when the iterator reaches it. Only the SQL filters and the progress of waiting messages
+    /// are read up front, since their changes give the same result in any order.
     pub(crate) fn snapshot(
         &self,
         max_queues: usize,
@@ -307,7 +306,7 @@ impl Tables {
     /// Replaces the content of these tables with that of `other`. Each table is swapped as a whole, so readers never
     /// find one half built.
     pub(crate) fn replace(&self, other: &Self) {
-        // Swap the filters first, so that no topic is served without them.
+        // Swap the deployed filters first, so that no topic is served without them.
         self.deployed.swap(&other.deployed);
         self.low_watermarks.swap(&other.low_watermarks);
         self.expiry.swap(&other.expiry);
@@ -332,8 +331,8 @@ impl Tables {
 
     /// Replaces the consumer offsets with those from a file, or from a master that keeps no journal.
     ///
-    /// Also clears `ended_transactions`, which identifies half messages by their queue offsets. On the broker that
-    /// wrote `table`, these offsets may belong to other messages. Nothing is lost, because each ended transaction also
+    /// Also clears `ended_transactions`. It identifies half messages by their queue offsets, which may belong to other
+    /// messages on the broker that wrote the new consumer offsets. Nothing is lost, because each ended transaction also
     /// has an op message in the log.
     pub(crate) fn replace_offsets(&self, table: ConsumerOffsetWrapper) {
         self.offsets.replace_with(&OffsetTable::from_wrapper(table));

@@ -41,7 +41,7 @@ pub type TopicTable = Table<TopicConfig>;
 const READ_WRITE: i32 = perm::READ | perm::WRITE;
 
 impl TopicTable {
-    /// How many queues of a topic are read or written. 0 if there is no such topic.
+    /// The larger of a topic's read and write queue counts. 0 if there is no such topic.
     pub(crate) fn queue_count(&self, topic: &str) -> i32 {
         let count = self.with_entry(topic, |entry| {
             entry.read_queue_nums.max(entry.write_queue_nums)

@@ -1,5 +1,5 @@
 //! Per-connection caches of statistics counters (`Item`), so that counting a send or a pull takes no lock and formats
-//! no key. A cache is cleared when the generation of `Stats` changes, which means that counters were removed.
+//! no key. Removing counters raises `Stats::generation`, and each cache then clears itself.
 
 use std::collections::BTreeMap;
 use std::collections::HashMap;

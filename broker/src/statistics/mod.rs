@@ -1,8 +1,8 @@
 //! Counts and sizes of messages by topic, group and queue, for the last minute, hour and day (`BrokerStatsManager` of
 //! RocketMQ 4.9.8), and the store's rates and latencies ([`StoreFigures`]).
 //!
-//! Counters ([`Item`]) are atomics, and all messages of a socket read are added at once. Each connection caches its
-//! counters ([`PutCache`], [`GetCache`]), so a key is looked up under a lock only when it is new to the connection.
+//! Counters ([`Item`]) are atomics, and the messages of one socket read are counted together. Each connection caches
+//! its counters ([`PutCache`], [`GetCache`]), so a key is looked up under a lock only when it is new to the connection.
 //!
 //! As in RocketMQ, a *put* stores messages and a *get* reads them for a consumer. A counter keeps a sum and a number of
 //! events, which `add(value, times)` increases.
@@ -106,7 +106,7 @@ pub struct Stats {
     broker_put: Arc<Item>,
     broker_get: Arc<Item>,
     delay: Vec<DelayItems>,
-    /// Messages stored, by topic.
+    /// Size histograms of stored messages, by topic.
     pub puts: Table<Puts>,
     /// How far consumers have pulled, by `queueId@topic@group`.
     pulled: Table<PullProgress>,

@@ -62,7 +62,7 @@ struct History {
     samples: VecDeque<Sample>,
     /// The current day, counted from 1970 in local time.
     day: i64,
-    /// This and the next field hold the totals at `[start of yesterday, start of today]`.
+    /// This and the next field hold the message totals at `[start of yesterday, start of today]`.
     put_at_midnight: [u64; 2],
     delivered_at_midnight: [u64; 2],
     minute_began_ms: i64,
@@ -207,21 +207,21 @@ impl StoreFigures {
     /// The rates per second over the last 10, 60 and 600 s, separated by spaces. A window without enough samples yields
     /// an empty string.
     pub fn rates(&self, rate: Rate) -> String {
-        let count = |second: &Sample| match rate {
-            Rate::Put => second.put,
-            Rate::Found => second.found,
-            Rate::Missed => second.missed,
-            Rate::Gets => second.found + second.missed,
-            Rate::Given => second.delivered,
+        let count = |sample: &Sample| match rate {
+            Rate::Put => sample.put,
+            Rate::Found => sample.found,
+            Rate::Missed => sample.missed,
+            Rate::Gets => sample.found + sample.missed,
+            Rate::Given => sample.delivered,
         };
         let history = self.history.lock();
         let windows = [10, 60, 600].map(|window| {
-            let seconds = &history.samples;
-            let first = seconds
+            let samples = &history.samples;
+            let first = samples
                 .len()
                 .checked_sub(window + 1)
-                .and_then(|at| seconds.get(at));
-            let (Some(first), Some(last)) = (first, seconds.back()) else {
+                .and_then(|at| samples.get(at));
+            let (Some(first), Some(last)) = (first, samples.back()) else {
                 return String::new();
             };
             let ms = (last.at_ms - first.at_ms).max(1);

@@ -1,4 +1,4 @@
-//! Decides what a round does with one half message.
+//! Decides what a round of transaction checks does with one half message. The parent module defines the terms.
 
 use minimq_protocol::message::MessageView;
 use minimq_protocol::properties::name as property;
@@ -7,9 +7,10 @@ use super::half;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct RoundRules {
+    /// When the round started.
     pub(super) start_ms: i64,
     pub(super) now_ms: i64,
-    /// The default immunity time.
+    /// The default immunity time, during which a new transaction is not checked.
     pub(super) immunity_ms: i64,
     /// The number of checks after which a message is discarded.
     pub(super) max_checks: i64,
@@ -33,7 +34,7 @@ pub(super) struct HalfMessageInfo {
 pub(super) enum Decision {
     /// Discard it, because it is too old or its producer was asked too often.
     Discard,
-    /// Requeue the message, and ask its producer.
+    /// Requeue the message (copy it to the end of the queue), and ask its producer.
     AskProducer,
     /// Requeue the message without asking, because it is not due for a check yet.
     Requeue,
@@ -68,12 +69,13 @@ impl HalfMessageInfo {
         if (rules.start_ms..=rules.now_ms).contains(&self.stored_ms) {
             return Decision::EndRound;
         }
-        // A negative age means that the message was stored under a clock that was ahead. Requeue it, so that it does
-        // not block later messages. The age of its copy is then measured by this broker's clock.
+        // A negative age means that the transaction started under a clock that was ahead. Requeue the message, so that
+        // it does not block later ones. The age of its copy is then measured by this broker's clock.
         if age_ms < 0 {
             return Decision::Requeue;
         }
         match self.custom_immunity_ms {
+            // A custom immunity time may be long, so later messages must not wait for it.
             Some(immunity_ms) if age_ms < immunity_ms => Decision::Requeue,
             None if age_ms < rules.immunity_ms => Decision::EndRound,
             _ => Decision::AskProducer,

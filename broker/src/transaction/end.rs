@@ -1,9 +1,9 @@
 //! Ends transactions, by commit or rollback (`EndTransactionProcessor` of RocketMQ 4.9.8). Ending a transaction appends
 //! an op message, and a commit also appends the real message.
 //!
-//! Only the first end of a transaction takes effect, and a later one is refused if it contradicts the first. The
-//! broker's tables record only that a transaction has ended, not how. So a rollback's op message gets a message key.
-//! When a later request ends the same transaction, the broker looks for that key in the store's index.
+//! Only the first commit or rollback of a transaction takes effect. A later one is a *repeated end*, and is refused if
+//! it contradicts the first. The tables record only that a transaction has ended, not how. To find out how, the broker
+//! searches the store's index for a message key that only a rollback's op message has.
 
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ use crate::statistics::{Ending, MessageType};
 
 use super::{Transactions, half};
 
-/// How long a repeated end waits until the key index covers the first end.
+/// How long a repeated end waits until the key index covers the first commit or rollback.
 const INDEX_WAIT: Duration = Duration::from_secs(2);
 /// Maximum number of records that are read for one key. Other keys may have the same hash.
 const MAX_RECORDS: usize = 1024;
@@ -43,7 +43,7 @@ struct EndPlan {
     queue_id: i32,
 }
 
-/// Whether this request has stored the transaction's end, or an earlier request had.
+/// Whether the transaction was ended by this request or by an earlier one.
 enum Stored {
     Now,
     Before,
@@ -64,6 +64,7 @@ pub(crate) struct RepeatedEnd {
 }
 
 impl Transactions {
+    /// The half message that the request names, or its current copy if retention has deleted it.
     pub(crate) fn half_of(
         &self,
         header: &EndTransactionRequest<'_>,
@@ -117,17 +118,17 @@ fn plan(
     let queue_offset = header.tran_state_table_offset;
     // If retention has deleted the original half message, use its current copy. The request's offsets cannot match that
     // copy, so they are not compared.
-    let moved = half::find_copy_of_deleted_half(transactions, log_offset, queue_offset)?;
-    let is_moved = moved.is_some();
-    let half = moved.map_or_else(|| read_half_message(transactions, log_offset), Ok)?;
+    let copy = half::find_copy_of_deleted_half(transactions, log_offset, queue_offset)?;
+    let is_copy = copy.is_some();
+    let half = copy.map_or_else(|| read_half_message(transactions, log_offset), Ok)?;
     let properties = half.properties();
     if properties.get(property::PGROUP).unwrap_or_default() != header.producer_group {
         return Err(Refusal::error("The producer group wrong"));
     }
-    if !is_moved && half.queue_offset() != queue_offset {
+    if !is_copy && half.queue_offset() != queue_offset {
         return Err(Refusal::error("The transaction state table offset wrong"));
     }
-    if !is_moved && half.physical_offset() != log_offset {
+    if !is_copy && half.physical_offset() != log_offset {
         return Err(Refusal::error("The commit log offset wrong"));
     }
     if !matches_id(&half, log_offset, header.msg_id, is_grpc_client) {
@@ -172,7 +173,7 @@ fn rollback_key(original_offset: i64) -> String {
     format!("rollback-{original_offset}")
 }
 
-/// The properties of the op message that rolls back the transaction whose original half message has this queue offset.
+/// The properties of a rollback's op message. `original_offset` is the queue offset of the first half message.
 pub(super) fn rollback_properties(original_offset: i64) -> PropertiesBuf {
     let mut properties = half::op_properties();
     properties.push(property::KEYS, &rollback_key(original_offset));
@@ -313,6 +314,8 @@ impl EndPlan {
             && !duplicates
                 .as_ref()
                 .is_some_and(|duplicates| duplicates.has_committed);
+        // A message to deliver forms one batch with the op message, so the store accepts both or neither. Without such
+        // a message, only the op message is appended.
         let op = AppendMessage {
             joins_previous: delivers,
             ..op

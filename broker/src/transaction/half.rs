@@ -1,4 +1,5 @@
-//! Helpers for the records of half and op messages.
+//! Builds, finds and appends op messages and copies of half messages. The parent module explains the copies, and
+//! `original_offset`, which identifies a transaction.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -27,6 +28,7 @@ const DISPATCH_WAIT: Duration = Duration::from_secs(2);
 const OP_TAG: &str = "d";
 /// A property of a half message's copy: the transaction's start time, if that differs from the message's born time.
 pub(crate) const STARTED_MS_PROPERTY: &str = "TRANSACTION_BEGUN_MS";
+/// How many messages are read from a queue at once.
 pub(super) const BATCH: usize = 32;
 
 pub(super) fn numeric_property(properties: Properties<'_>, name: &str) -> Option<i64> {
@@ -39,8 +41,8 @@ pub(crate) fn real_queue<'m>(properties: Properties<'m>) -> Option<(&'m str, i32
     Some((topic, properties.get(property::REAL_QID)?.parse().ok()?))
 }
 
-/// Builds the op message that ends the transaction `original_offset`. `body` is a queue offset as text: that of the
-/// half message (original or copy) to mark as done.
+/// Builds the op message that ends a transaction. `body` is the queue offset, as text, of the half message (original or
+/// copy) to mark as done.
 pub(super) fn op_message<'m>(
     transactions: &Transactions,
     original_offset: i64,
@@ -54,7 +56,7 @@ pub(super) fn op_message<'m>(
         transactions.identity.store_host,
     );
     AppendMessage {
-        // The broker reuses this field to link its own records to their transaction.
+        // In an op message, this field holds the origin instead of a log offset.
         prepared_transaction_offset: Origin::EndsTransaction(original_offset).encode(),
         ..internal_message(topic, queue_id, born, body.as_bytes(), properties)
     }
@@ -74,8 +76,8 @@ pub(super) fn half_offset_marked_by(op: &MessageView) -> Option<i64> {
     std::str::from_utf8(op.body()).ok()?.trim().parse().ok()
 }
 
-/// When a transaction started: the message's born time. If the producer's clock is ahead, the time at which the message
-/// was first stored is earlier, and counts instead.
+/// When a transaction started: the earlier of the message's born time and the time when it was first stored. The born
+/// time alone would be too late if the producer's clock is ahead.
 pub(super) fn started_ms(half: &MessageView) -> i64 {
     let is_copy = matches!(Origin::of(half), Some(Origin::ContinuesTransaction(_)));
     // Trust the property only on the broker's own copies, since a producer could have sent it too.
@@ -101,7 +103,7 @@ pub(super) fn refuse_deleted_topic(
 }
 
 /// If retention has deleted the original half message at `log_offset`, finds its current copy. `None` if the original
-/// is still there, or has no pending copy.
+/// is still there, or no copy is waiting.
 pub(super) fn find_copy_of_deleted_half(
     transactions: &Transactions,
     log_offset: i64,
@@ -113,8 +115,8 @@ pub(super) fn find_copy_of_deleted_half(
     };
     let store = &transactions.store;
     let waiting = queue.waiting_offsets(transactions.log.tables());
-    // A half message leaves `waiting` as soon as a check has appended its copy to the log, but the copy enters
-    // `waiting` only when it is dispatched. So also search the offsets that are not dispatched yet.
+    // The start of `waiting` can pass a half message once its copy is in the log, but the end covers that copy only
+    // when it is dispatched. So also search the offsets that are not dispatched yet.
     let next_offset = store
         .log_store()
         .next_queue_offset(name::TRANS_HALF_TOPIC, QUEUE);
