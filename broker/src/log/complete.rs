@@ -44,7 +44,7 @@ pub(crate) fn restore_from_exports(
     Ok(report_lines)
 }
 
-/// Merges the exported `file` into `table`. If the file is at least as new, it replaces the table. An older file only
+/// Merges the exported `file` into `table`. A file that is at least as new as the table replaces it. An older file only
 /// adds missing items.
 fn merge_exported_table<V: Item>(
     exports: &Exports,

@@ -49,9 +49,9 @@ impl Log {
         writer: &mut Writer<'_, StoreLog>,
         copies: &[AppendMessage<'_>],
     ) -> Result<Vec<AppendOutcome>, Refusal> {
-        // Crash recovery searches for copies from a marker in the journal. Make sure that one precedes these copies.
+        // A new master searches for copies only after a `CopiesFollow` marker, so one must precede these.
         writer.before_copies()?;
-        // The store chooses the disk limit by the `Author` of an append. `Timer` may exceed the limit for producers.
+        // The store chooses the disk limit by the `Author` of an append. `Timer` may exceed the producers' limit.
         let author = match allowance {
             DiskAllowance::AsForSends => Author::Producer,
             DiskAllowance::AboveLimit | DiskAllowance::Reserve => Author::Timer,

@@ -1,5 +1,5 @@
 //! Waits until an appended message or metadata change is durable: fsynced and replicated to slaves, as far as
-//! `flushDiskType` and `brokerRole` require. Until then, no request that changes anything is answered with `SUCCESS`.
+//! `flushDiskType` and `brokerRole` require. Only then is its request answered with `SUCCESS`.
 //!
 //! A send computes a `DurabilityWait` and passes it to `when_durable`. Any other change first captures a `Durability`,
 //! then appends, and then waits, either directly or through a `PendingChange`.
@@ -195,7 +195,7 @@ impl Durability {
         let (done, result) = tokio::sync::oneshot::channel();
         log.when_durable(end, required, |_, result| _ = done.send(result));
         let closed = |_| Refusal::unavailable(RefusalKind::Stopping, AppendError::Closed);
-        code_to_result(result.await.map_err(closed)??, required)
+        refuse_unless_durable(result.await.map_err(closed)??, required)
     }
 }
 
@@ -222,7 +222,7 @@ impl PendingChange {
     }
 }
 
-fn code_to_result(code: i32, required: DurabilityWait) -> Result<(), Refusal> {
+fn refuse_unless_durable(code: i32, required: DurabilityWait) -> Result<(), Refusal> {
     let (code, kind, reason) = match code {
         response::SUCCESS if !required.lacks_slave => return Ok(()),
         response::SUCCESS => (

@@ -115,6 +115,7 @@ impl Log {
             .is_ok()
     }
 
+    /// Writes the last exports, before the store is closed.
     pub(crate) fn export_all(&self) {
         for name in [TOPICS, GROUPS, OFFSETS, DELAYS] {
             self.export(name);

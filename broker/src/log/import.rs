@@ -22,7 +22,7 @@ use super::exports::legacy;
 
 const MAX_LOGGED_CHANGES: usize = 100;
 
-/// Replaces each table whose file is foreign and acceptable, and all tables if the log has no journal.
+/// Replaces each table whose file is foreign and is accepted. If the log has no journal, replaces all tables.
 pub(crate) fn import_files(
     journal: &Journal<StoreLog>,
     config: &BrokerConfig,
@@ -114,8 +114,8 @@ fn list_changes(json_path: &str, before: &Value, after: &Value, changes: &mut Ve
 /// Returns true if a foreign file is to replace its table. Otherwise keeps a copy of the file as `*.json.refused`. Logs
 /// the decision.
 fn accept_or_quarantine(name: &str, path: &Path, log: &StoreLog, config: &BrokerConfig) -> bool {
-    let Some(reason) =
-        validation_error(name, path).or_else(|| edit_refusal(log, config).map(str::to_owned))
+    let Some(reason) = validation_error(name, path)
+        .or_else(|| reason_to_refuse_edits(log, config).map(str::to_owned))
     else {
         let unless = if config.store.enable_controller_mode {
             ", unless this broker becomes a slave"
@@ -138,7 +138,7 @@ fn accept_or_quarantine(name: &str, path: &Path, log: &StoreLog, config: &Broker
     false
 }
 
-fn edit_refusal(log: &StoreLog, config: &BrokerConfig) -> Option<&'static str> {
+fn reason_to_refuse_edits(log: &StoreLog, config: &BrokerConfig) -> Option<&'static str> {
     if config.store.enable_controller_mode {
         // With elected masters, refuse edits once the store has taken part in replication and has exported its files. A
         // damaged file looks like an edited one, and would replace the intact tables of all replicas if this broker

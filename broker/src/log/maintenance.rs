@@ -1,12 +1,9 @@
 //! Periodic maintenance of the journal. The log must be kept from the latest snapshot on, so old log files can be
 //! deleted only after a newer snapshot is written.
 //!
-//! On each tick, a slave applies new journal records. A master writes a snapshot if one is due, and then the buffered
-//! offset commits.
-//!
-//! A broker without a snapshot may have imported its tables from the JSON files in `config/`. `is_from_log` is true
-//! once the journal alone is enough to rebuild the tables. The JSON files are then *marked as exports*: their checksums
-//! are recorded, and a later start does not import them unless they have changed.
+//! On each *tick*, a slave applies new journal records. A master writes a snapshot if one is due, and then the buffered
+//! offset commits. Once the journal alone can rebuild the tables (`is_from_log`), both also mark the exports as covered
+//! (see `exports`).
 
 use std::sync::atomic::Ordering;
 
@@ -22,8 +19,8 @@ use super::Log;
 const LOW_SPACE_FILES: i64 = 4;
 
 impl Log {
-    /// Makes the next tick write a snapshot. This is needed if a slave's log has none, or if journal records are
-    /// damaged.
+    /// Makes the next tick write a snapshot, for example for a slave whose log has no snapshot, or because journal
+    /// records are damaged.
     pub(crate) fn request_snapshot(&self) {
         self.snapshot_requested.store(true, Ordering::Release);
     }
@@ -75,8 +72,8 @@ impl Log {
                 // one before it is needed, so leave the retention limit unchanged.
                 Some(snapshot) if snapshot.end > durable_end => None,
                 Some(snapshot) => Some(snapshot.start),
-                // No snapshot yet. Keep the part of the log that is not in the consume queues yet, since the first
-                // snapshot may arrive there before the next tick.
+                // No snapshot yet. Keep the log that is not dispatched yet: it may hold a first snapshot that this
+                // broker has not read.
                 None => Some(self.store.dispatcher().position().get()),
             };
             if let Some(len) = needs.next_snapshot_len {
@@ -96,11 +93,11 @@ impl Log {
         if self.tick_error.lock().is_some() {
             return true;
         }
-        let exports_need_marking = !self.journal.log().exports.is_covered_by_journal();
+        let exports_are_uncovered = !self.journal.log().exports.is_covered_by_journal();
         match self.journal.activity() {
             Activity::Busy => true,
             Activity::Leading(writer) => {
-                writer.is_from_log() && exports_need_marking
+                writer.is_from_log() && exports_are_uncovered
                     || writer.has_buffered()
                     || self.is_snapshot_due(&writer)
             }
@@ -110,10 +107,10 @@ impl Log {
             } => {
                 // `Following` is a slave, or a master that has yet to make its journal writable. Such a master always
                 // has work. A slave has work if the journal's queue has unread records, or if the next tick would
-                // record that its tables have caught up with the log.
+                // mark it as caught up with its master (see `freshness`).
                 let dispatched = self.store.dispatcher().position().get();
                 let queue = self.store.queues().get(JOURNAL_TOPIC, 0);
-                is_from_log && exports_need_marking
+                is_from_log && exports_are_uncovered
                     || !self.config.get().is_slave()
                     || queue.is_some_and(|queue| queue.physical_end() > read_to)
                     || self.freshness.lock().catches_up_at(dispatched)
@@ -143,9 +140,9 @@ impl Log {
             || writer.is_snapshot_due(self.store.log().file_size(), blocks_retention)
     }
 
-    /// Whether the disk is nearly full and the snapshot is in the oldest log file. That file can be deleted only after
-    /// a new snapshot. The snapshot is written early, because growing consume queues can take as much space as a whole
-    /// log file, and so use up the space reserved for the snapshot.
+    /// Whether the disk is nearly full and the snapshot pins the oldest log file. A new snapshot is then written before
+    /// that file is due for deletion, because by then growing consume queues may have used up the space reserved for
+    /// the snapshot.
     fn will_soon_block_retention(&self, writer: &Writer<'_, StoreLog>) -> bool {
         let log = self.store.log();
         internal::free_log_bytes(&self.store) < LOW_SPACE_FILES * log.file_size()
@@ -162,6 +159,7 @@ impl Log {
             .writer()
             .map(|writer| self.is_snapshot_due(&writer))
         else {
+            // This broker is not master, so it only reads the journal.
             let dispatched = self.store.dispatcher().position().get();
             self.journal.catch_up_and_mark_exports()?;
             self.record_applied(dispatched);
@@ -175,7 +173,7 @@ impl Log {
         };
         let mut writer = self.journal.writer()?;
         if writer.is_from_log() {
-            // The snapshot exists, so this call only marks the JSON files as exports.
+            // The snapshot exists, so this call only marks the exports as covered.
             writer.ensure_initial_snapshot()?;
         }
         write_more(&mut writer)?;

@@ -58,12 +58,14 @@ pub(crate) struct Log {
     /// When a backup of this log last succeeded, in ms since 1970. It is 0 if none has since the start.
     pub(crate) last_backup_ms: AtomicI64,
     pub(crate) standby: standby::StandbyWatch,
+    /// Whether this broker, as a slave, has caught up with its master.
     freshness: Mutex<Freshness>,
+    /// Why the last tick of the periodic `maintenance` failed, if it did.
     tick_error: Mutex<Option<String>>,
-    /// Set by `request_snapshot`, so that the next tick writes a snapshot.
     snapshot_requested: AtomicBool,
     /// The log from this offset on must be kept, because it is not uploaded to the archive yet.
     archive_from: AtomicI64,
+    /// How much of the log a slave wants to delete. Only the master can unpin it.
     slave_deletion_request: Mutex<Option<old_files::DeletionRequest>>,
 }
 
@@ -82,13 +84,13 @@ impl Log {
         } else {
             0
         };
-        let fenced = minimq_store::Refusal {
+        let refusal_while_fenced = minimq_store::Refusal {
             path: config.get().store.store_path_root_dir.clone(),
             reason: FENCED.to_owned(),
             until_restart: false,
         };
         let is_fenced = journal.tables().catalog.is_fenced.clone();
-        minimq_store::internal::install_fence(&store, is_fenced, fenced);
+        minimq_store::internal::install_fence(&store, is_fenced, refusal_while_fenced);
         Self {
             standby: standby::StandbyWatch::new(clock.clone()),
             expiry_clock: ExpiryClock::open(config.clone(), clock.clone(), store.clone(), &journal),
@@ -135,6 +137,7 @@ impl Log {
         Ok(())
     }
 
+    /// The message for operators while a fence closes this site.
     pub(crate) fn fence_notice(&self) -> Option<String> {
         self.catch_up.is_fenced().then(|| FENCED.to_owned())
     }
@@ -146,8 +149,8 @@ impl Log {
         Ok(())
     }
 
-    /// Fails if a metadata change could not become durable. A full disk does not count, since space is reserved for the
-    /// journal.
+    /// Fails if a metadata change could not become durable, because this broker is a slave or has too few slaves. A
+    /// full disk does not count, since space is reserved for the journal.
     pub(crate) fn check_changes_allowed(&self) -> Result<(), Refusal> {
         match self.store.log_store().gate().shut() {
             Some((Shut::Slave | Shut::FewCopies, why)) => Err(Refusal::from_append_error(

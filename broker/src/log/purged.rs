@@ -16,12 +16,12 @@ use super::records::is_below_low_watermark;
 use super::{Log, PendingChange};
 
 impl Log {
-    /// Makes a purge final in the archive. The caller has already raised the topic's low watermark, but archived
-    /// messages below it would stay recoverable for a grace period, like expired ones.
+    /// Makes a purge final in the archive. Archived messages below a topic's low watermark can normally be recovered
+    /// during a grace period. This ends that period, after the caller has raised the watermark.
     ///
-    /// If `before_ms` is `None`, everything below the watermark becomes unrecoverable. But a purge up to some time may
-    /// find that expiry has already moved the watermark past that time. The caller then passes the time as `before_ms`,
-    /// and segments that begin at or after it stay recoverable.
+    /// With `before_ms`, the period ends only for the segments that begin before that time. The caller passes it if
+    /// expiry has already moved the watermark past the time up to which the operator purges. The later messages have
+    /// merely expired, and must stay recoverable.
     pub(crate) fn record_purge(
         &self,
         topic: &str,
@@ -42,8 +42,8 @@ impl Log {
 
     /// Whether a record's message has expired, was purged, or was deleted with its topic.
     ///
-    /// A client can look up a waiting message too, by the id of its record in the internal topic. That record is gone
-    /// if its target topic was deleted. The target's low watermark applies only after the record's wait is over.
+    /// A client can also look up the record of a waiting message in its internal topic. That record counts as gone if
+    /// its target topic was deleted, or if its wait is over and it lies below the target's low watermark.
     pub(crate) fn is_gone(&self, message: &MessageView) -> bool {
         let tables = self.tables();
         let log_offset = message.physical_offset();
@@ -90,6 +90,7 @@ pub(crate) fn is_target_topic_deleted(record: &MessageView, store: &Store) -> bo
     let properties = record.properties();
     let log_offset = PhysicalOffset(record.physical_offset());
     let is_deleted = |topic| internal::is_topic_deleted(store, topic, log_offset);
+    // `added` searches the properties from the end, where the broker appends its own.
     added(properties, property::REAL_TOPIC).is_some_and(|topic| {
         is_deleted(topic)
             || topic.starts_with(name::RETRY_PREFIX)

@@ -11,7 +11,7 @@ pub(super) struct ClockHistory {
     /// The ranges of the commit log that were written while the clock was behind, and by how much their timestamps are
     /// too early.
     pub(super) corrections: Corrections,
-    /// A random id that identifies this broker's corrections when they are replicated between master and slaves.
+    /// The random id under which the journal lists this broker's corrections.
     pub(super) member_id: Option<i64>,
     pub(super) boot: Option<Boot>,
     /// The `fileReservedTime` with which the broker last ran. The next start uses it to recognise a deliberate change.

@@ -8,8 +8,10 @@
 //! 1. 168 hours below offset 5000. This period is *closed*.
 //! 2. 72 hours without an end (`end_offset` is `OPEN`). This last period is *open*, and covers future messages too.
 //!
-//! A broker that is restored from a backup does the same. But if an operator changes the setting on purpose, the new
-//! value applies to existing messages too. `is_set_by_admin` marks a period that an admin request has set.
+//! A broker that is restored from a backup also closes the period that it finds.
+//!
+//! An operator can still shorten the retention of existing messages, with an admin request or by editing the master's
+//! configuration. A period that comes from such a request has `is_set_by_admin`.
 
 use std::ops::Range;
 
@@ -27,7 +29,7 @@ pub(super) const IMPLIED_RETENTION: RetentionPeriod = RetentionPeriod {
 pub(super) enum Predecessor {
     /// This broker's previous run, with this `fileReservedTime`. A change of the setting since then is deliberate.
     LastRun { hours: i64 },
-    /// Possibly this broker, in a release that records no retention periods.
+    /// No earlier setting is saved. The writer may have been this broker, in a release without retention periods.
     Unknown,
     /// The master that this broker has replaced, or from whose backup it was restored.
     OtherBroker,
@@ -85,9 +87,11 @@ impl RetentionOrigin {
         periods
     }
 
-    /// The periods that apply to a slave whose role is configured, not elected. Such a slave normally ignores the
-    /// master's open period, since it may deliberately keep less on a smaller disk. Closed periods apply. So does a
-    /// period set by an admin request: the operator may have sent that request to this slave too, without reaching it.
+    /// The periods that apply to a slave whose role is configured, not elected. Closed periods apply. The master's open
+    /// period normally does not, since the slave may deliberately keep less on a smaller disk.
+    ///
+    /// It does apply if an admin request has set it: that request may have been meant for this slave too, and have
+    /// failed to reach it.
     pub(super) fn periods_for_slave(&self, recorded: &[RetentionPeriod]) -> Vec<RetentionPeriod> {
         let applies = |period: &RetentionPeriod| {
             (period.is_set_by_admin || period.end_offset != RetentionPeriod::OPEN)

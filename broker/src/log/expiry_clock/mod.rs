@@ -1,12 +1,12 @@
 //! Decides how old log files, messages and archived data are, for retention (`docs/reference/retention.md`). Simply
 //! comparing timestamps with the wall clock could delete data too early, so there are three safeguards:
 //!
-//! * While the wall clock seems wrong, for example after a jump, expiry is *suspended*.
+//! * After a jump of the wall clock (a *step*), or while that clock otherwise seems wrong, expiry is *suspended*.
 //! * A correction is recorded if the clock was behind when a part of the log was written, or if that part comes from a
 //!   backup.
 //! * Retention periods keep a new master with a lower `fileReservedTime` from deleting older parts of the log sooner.
 //!
-//! Corrections and retention periods are replicated through the journal. A *step* is a jump of the wall clock.
+//! Corrections and retention periods are replicated through the journal.
 //!
 //! A background task runs once a second (a *tick*) and saves the clock's history to `clock.txt`. That file also records
 //! when ordered consumers last renewed their queue locks, so that the locks expire on time after a restart.
@@ -44,7 +44,7 @@ const HISTORY_FILE: &str = "clock.txt";
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
 /// The saved time of lock renewals is rounded up to a multiple of this. So while there are queue locks, `clock.txt` is
 /// rewritten at this interval.
-const LOCKS_STEP_MS: i64 = 5_000;
+const RENEWAL_ROUNDING_MS: i64 = 5_000;
 
 pub(crate) struct ExpiryClock {
     config: Arc<Config<BrokerConfig>>,
@@ -52,6 +52,7 @@ pub(crate) struct ExpiryClock {
     store: Arc<Store>,
     file: SavedFile,
     monitor: Mutex<ClockMonitor>,
+    /// The corrections and retention periods that the journal has recorded.
     expiry_state: Arc<ExpiryTable>,
     retention_origin: Mutex<RetentionOrigin>,
     locks: Arc<QueueLocks>,
@@ -166,9 +167,8 @@ impl ExpiryClock {
         let log = self.store.log();
         let offsets = log.min_offset().get()..log.max_offset().get();
         let mut origin = self.retention_origin.lock();
-        // An admin request that has changed `fileReservedTime` wins while the journal still has the periods in
-        // `overridden`. Clear `overridden` once the journal has other periods. Otherwise the request would win again if
-        // the same periods were recorded later.
+        // Once the journal has other periods, it has recorded the admin request that set `overridden`. Clear the field,
+        // or the old periods would be ignored again if they were ever recorded anew.
         origin.overridden.take_if(|periods| *periods != recorded);
         if !config.is_slave() {
             origin.periods_for_master(&recorded, config.store.file_reserved_time, offsets)
@@ -203,11 +203,12 @@ impl ExpiryClock {
         }
     }
 
-    /// The time to save as the latest possible renewal of a queue lock, or `None` without locks. It lies after the next
-    /// tick, so it also covers renewals between this save and a crash.
-    fn limit_of_lock_renewals_ms(&self) -> Option<i64> {
+    /// An upper bound on when a queue lock was renewed, or `None` without locks. It lies after the next tick, so it
+    /// also covers renewals between this save and a crash.
+    fn lock_renewal_time_to_save_ms(&self) -> Option<i64> {
         let next_tick_ms = self.clock.now_ms() + TICK_INTERVAL.as_millis() as i64;
-        (self.locks.count() > 0).then(|| (next_tick_ms / LOCKS_STEP_MS + 1) * LOCKS_STEP_MS)
+        (self.locks.count() > 0)
+            .then(|| (next_tick_ms / RENEWAL_ROUNDING_MS + 1) * RENEWAL_ROUNDING_MS)
     }
 
     pub(crate) fn suspension_reason(&self) -> Option<String> {
@@ -249,7 +250,7 @@ impl ExpiryClock {
             was_suspended = reason.is_some();
             let hours = self.config.get().store.file_reserved_time;
             self.monitor.lock().history.retention_hours = Some(hours);
-            self.monitor.lock().history.locks_renewed_ms = self.limit_of_lock_renewals_ms();
+            self.monitor.lock().history.locks_renewed_ms = self.lock_renewal_time_to_save_ms();
             let text = self.monitor.lock().history.to_text();
             if text != saved {
                 saved.clone_from(&text);

@@ -5,8 +5,8 @@
 //! messages early. There are two defences:
 //!
 //! - A step suspends expiry until it is undone, or until the clock has kept its new time for a *probation* period.
-//!   Further jumps meanwhile are added to the same step. A clock that is ahead of the name servers (*skew*) suspends
-//!   expiry too.
+//!   Further jumps in that time count as part of the same step. A clock that is ahead of the name servers (*skew*)
+//!   suspends expiry too.
 //! - Once expiry resumes, a correction keeps the jump from making messages look older. It says that the timestamps in a
 //!   range of the log may be up to `behind_ms` too early, and that all those messages were stored by `latest_ms`.
 //!
@@ -32,8 +32,8 @@ const TOLERANCE_MS: i64 = 5 * MINUTE_MS;
 const PROBATION_MS: i64 = HOUR_MS;
 /// After a downtime longer than this, expiry waits until a name server has sent its time.
 const SHORT_DOWNTIME_MS: i64 = 2 * HOUR_MS;
-/// A downtime longer than this counts as a step. The name servers cannot confirm it, since their clocks may be just as
-/// wrong.
+/// A longer downtime is implausible, and counts as a step even if the name servers agree, since their clocks may be
+/// wrong too.
 const MAX_DOWNTIME_MS: i64 = 60 * DAY_MS;
 /// A name server's time is discarded once it is this much older than the newest answer of any name server.
 const MAX_SILENCE_MS: i64 = 10 * MINUTE_MS;
@@ -153,9 +153,10 @@ impl ClockMonitor {
                 self.record_step(step_ms, now.clock);
             }
         } else if downtime_ms > SHORT_DOWNTIME_MS {
-            // After a reboot, a long downtime cannot be told from a clock jump, so add a correction for it. An earlier
-            // run may have added a correction for the same downtime, and stopped before it trusted its clock. Remove
-            // that one first. It is recognised because its downtime also began at `seen_ms`.
+            // After a reboot, a long downtime cannot be told from a clock jump, so add a correction for it.
+            //
+            // An earlier run may have stopped before it trusted its clock, and left a correction for a downtime that
+            // also began at `seen_ms`. The new correction includes that time, so it replaces the old one.
             let seen_ms = self.history.last_seen_ms;
             let corrections = &mut self.history.corrections;
             corrections
@@ -244,9 +245,9 @@ impl ClockMonitor {
         self.resolve_step(now);
         self.last_sample = now;
         let suspension = self.suspension();
-        // Choose how often to refresh `last_seen_ms`. The next start counts all time since then as downtime.
+        // The next start counts all time since `last_seen_ms` as downtime. That field is refreshed hourly, except:
         //
-        // - During a step: often, because the next start adds that downtime to the step.
+        // - During a step: every minute, because the next start adds that downtime to the step.
         // - During other suspensions: never, so that a restart does not trust a doubtful time.
         let save_period_ms = match (self.history.step, suspension) {
             (Some(_), _) => Some(MINUTE_MS),
@@ -329,9 +330,10 @@ impl ClockMonitor {
         step.total_ms = step.total_ms.saturating_add(by_ms);
         step.lowest_ms = step.lowest_ms.min(step.total_ms);
         self.history.last_seen_ms = clock.wall_ms;
-        let is_repair =
+        let sets_clock_right =
             self.skew_ms(self.last_sample.clock).is_some() && self.skew_ms(clock).is_none();
-        self.probation_end_ms = clock.monotonic_ms + if is_repair { 0 } else { PROBATION_MS };
+        self.probation_end_ms =
+            clock.monotonic_ms + if sets_clock_right { 0 } else { PROBATION_MS };
     }
 
     /// Trusts the clock again once the step is undone or its probation has passed. The clock can still be wrong, so

@@ -1,12 +1,12 @@
-//! Tracks who wrote the JSON metadata files in `config/`. At startup an export is ignored, since the journal has the
-//! same data. A *foreign* file, written by an operator, RocketMQ or an earlier release, may be imported, and then
-//! replaces its table.
+//! Tells this broker's own exports in `config/` from *foreign* files, which an operator, RocketMQ or an earlier release
+//! has written. At startup, a foreign file may be imported, and then replaces its table. An export is not imported,
+//! since the journal has the same data.
 //!
 //! `config/exported.properties` lists the CRC-32 of each export. It is updated before the export is written, with the
 //! checksums of both the old and the new content, so that a crash in between does not make the export look foreign.
 //!
-//! The files may be ignored only while they are *covered*, that is, while the journal has all their data. The checksum
-//! file has three states:
+//! The files are *covered* while the journal has all their data. Only then are checksums listed. The checksum file
+//! has three states:
 //!
 //! * Missing: this release has never run on the store. Every file is foreign.
 //! * With checksums (`mark_covered_by_journal`): the normal state, entered once the journal's copy of the tables is on
@@ -80,7 +80,6 @@ impl Exports {
         self.checksums.lock().is_some()
     }
 
-    /// Whether any checksum is listed. Checksums are listed only while the journal contains all data in the JSON files.
     pub(crate) fn has_checksums(&self) -> bool {
         let checksums = self.checksums.lock();
         checksums
@@ -98,6 +97,7 @@ impl Exports {
         Ok(self.checksum_of(name)?.is_some_and(is_unknown) || legacy::exists(&self.path(name))?)
     }
 
+    /// Whether this broker has exported here before, and no file has become foreign since.
     pub(crate) fn are_all_exported(&self) -> Result<bool, AtomicFileError> {
         for name in FILES {
             if self.is_foreign(name)? {
@@ -138,7 +138,6 @@ impl Exports {
             self.write_checksum_file(&current)?;
         }
         *checksums = Some(current);
-        // Remove the change logs that releases up to 0.1.1 kept beside these files.
         for name in [TOPICS, GROUPS] {
             legacy::remove(&self.path(name))?;
         }

@@ -51,8 +51,8 @@ pub(crate) enum ReadLimit {
 pub(crate) enum RecordBody {
     Intact(Bytes),
     Damaged,
-    /// Not usable as a journal record. Either it is deleted, or a producer sent it to this topic on a broker without a
-    /// journal. Skipping it hides no gap, because each journal record points to its predecessor.
+    /// Not a journal record: a producer sent it to this topic on a broker without a journal. A record whose log file is
+    /// deleted counts as foreign too. Skipping one hides no gap, because each journal record points to its predecessor.
     Foreign,
 }
 
@@ -63,13 +63,14 @@ pub(crate) trait JournalLog {
 
     fn max_body_len(&self) -> usize;
 
+    /// By how many bytes the log can still grow on its disk.
     fn free_bytes(&self) -> i64;
 
     /// How many bytes a new master scans for copies after [`Change::CopiesFollow`].
     fn copy_scan_len(&self) -> i64;
 
-    /// Appends a record and returns its range in the log. If the record `deletes` a topic, that topic's queue offsets
-    /// restart at 0 right after it.
+    /// Appends a record and returns its range in the log. `deletes` names the topic that the record deletes, if any.
+    /// That topic's queue offsets restart at 0 right after the record.
     fn append(&self, body: &[u8], deletes: Option<&str>) -> Result<Range<i64>, Refusal>;
 
     /// The log ranges of the journal records from offset `from` on.
@@ -78,8 +79,8 @@ pub(crate) trait JournalLog {
     /// The range of the last confirmed record that begins below an offset.
     fn last_below(&self, below: i64) -> Result<Option<Range<i64>>, StoreError>;
 
-    /// The range of the journal's last record, if crash recovery has truncated it as damaged. No later record reveals
-    /// that gap, so it is remembered in a file.
+    /// The range of the journal's last record, if it was damaged and crash recovery has cut it off the log. No later
+    /// record reveals that gap, so it is remembered in a file.
     fn lost_tail(&self) -> Option<Range<i64>>;
 
     fn body(&self, range: &Range<i64>) -> Result<RecordBody, StoreError>;
@@ -150,6 +151,7 @@ impl StoreLog {
         })
     }
 
+    /// Whether an operator has accepted the loss of these records, so that the broker may start without them.
     pub(crate) fn are_accepted(&self, gaps: &[Gap]) -> bool {
         self.gap_file.lock().are_accepted(gaps)
     }
@@ -187,7 +189,7 @@ impl StoreLog {
         )
     }
 
-    /// Whether the log was written with replication, and RocketMQ has not used the store since.
+    /// Whether the log was written with replication. The epochs are cleared if RocketMQ has used the store since.
     pub(crate) fn has_epochs(&self) -> bool {
         let epoch_state = self.store.log_store().epochs();
         epoch_state.is_some_and(|state| !state.epochs.is_empty())
@@ -327,9 +329,9 @@ impl JournalLog for StoreLog {
         let Some(record) = parse_intact_record(&self.store, range.start, bytes) else {
             return Ok(RecordBody::Damaged);
         };
-        // A producer may have sent an ordinary message to the journal's topic. The field `prepared_transaction_offset`
-        // tells the two apart. In a journal record it holds a negative tag, which `Origin::of` decodes. In a producer's
-        // message it is 0 or the offset of an earlier half message. Any other value is damage.
+        // `prepared_transaction_offset` tells a journal record from a message that a producer sent to this topic. In a
+        // journal record it is the negative number that encodes `Origin::Journal`. In a producer's message it is 0 or
+        // the offset of an earlier half message. Any other value is damage.
         let is_foreign = (0..=range.start).contains(&record.prepared_transaction_offset());
         Ok(match Origin::of(&record) {
             Some(Origin::Journal) => RecordBody::Intact(record.body_bytes()),

@@ -3,8 +3,8 @@
 //! A master appends a change and then applies it (`writer`). When a broker starts, follows a master or becomes master,
 //! it loads the newest snapshot and applies the records after it (`reader`).
 //!
-//! One kind of change is applied before it is written: the *progress* of waiting messages, which says which of them
-//! have been copied to their topics. It is journaled in batches:
+//! The *progress* of waiting messages says which of them have been copied to their topics. It is applied first, and
+//! journaled later in batches:
 //!
 //! 1. The master writes the marker `CopiesFollow`.
 //! 2. It appends copies, applies their progress to its tables, and buffers that progress.
@@ -164,6 +164,7 @@ impl<L: JournalLog> Journal<L> {
                 .is_some_and(|snapshot| snapshot.start >= self.log.start())
     }
 
+    /// The log offset at which the last record begins.
     pub(crate) fn last_record(&self) -> Option<i64> {
         self.lock().last_record.as_ref().map(|last| last.start)
     }

@@ -30,14 +30,16 @@ impl<L: JournalLog> Journal<L> {
         if state.source == TableSource::Log && (state.is_master || !state.is_ahead_of_log) {
             return Ok(());
         }
-        // Find the newest snapshot through the header of the last readable record. If there is no snapshot (-1) or it
-        // is deleted, replay from that last record. That replay serves only to find gaps.
+        // The header of the last readable record has the offset of the newest snapshot, or -1 if there is none. If the
+        // log holds no snapshot, replay from that last record, only to find gaps.
         let end = self.log.last_below(i64::MAX)?.map_or(0, |last| last.end);
-        let newest = self.last_header_below(end)?;
-        let snapshot_start = newest
+        let last_readable = self.last_header_below(end)?;
+        let snapshot_start = last_readable
             .map(|(_, head)| head.snapshot)
             .filter(|start| *start >= self.log.start().max(0));
-        let from = snapshot_start.or(newest.map(|(at, _)| at)).unwrap_or(0);
+        let from = snapshot_start
+            .or(last_readable.map(|(at, _)| at))
+            .unwrap_or(0);
         let (tables, mut loaded) = self.replay(from..end)?;
         // Recovery may have truncated a damaged journal record at the end of the log. That is a gap too, unless new
         // journal records have since been written from that offset on.
@@ -79,8 +81,8 @@ impl<L: JournalLog> Journal<L> {
     /// state lists the gaps.
     pub(super) fn replay(&self, range: Range<i64>) -> Result<(Tables, State), StoreError> {
         let tables = Tables::empty(self.tables.filters.clone());
-        // A record is missing if the next one points to a predecessor that lies after the last record read. Pretend
-        // that a record was read right before the range, so that this works for the first record too.
+        // A missing record is noticed by comparing each header's predecessor with the last record read. Pretend that a
+        // record was read right before the range, so that this works for the first record too.
         let sentinel = range.start - 1..range.start;
         let mut state = State {
             last_record: Some(sentinel.clone()),
@@ -97,11 +99,11 @@ impl<L: JournalLog> Journal<L> {
             else {
                 continue;
             };
-            // Apply ordinary changes, and the parts of the snapshot at `range.start`; skip the parts of later
-            // snapshots. The header of a part still points to the previous complete snapshot. So a part belongs to the
-            // wanted snapshot if its header points below `range`, and no end record has set `state.snapshot` yet.
-            let is_of_first_snapshot = state.snapshot.is_none() && header.snapshot < range.start;
-            if header.kind == RecordKind::Changes || is_of_first_snapshot {
+            // Apply ordinary changes and the parts of the snapshot at `range.start`, but no parts of later snapshots.
+            // The wanted parts come before the first end record, which sets `state.snapshot`. Their headers still point
+            // to the previous snapshot, which lies below `range`.
+            let is_of_wanted_snapshot = state.snapshot.is_none() && header.snapshot < range.start;
+            if header.kind == RecordKind::Changes || is_of_wanted_snapshot {
                 for change in changes {
                     self.apply(&tables, &mut state, change, record_range)?;
                 }
@@ -224,8 +226,8 @@ impl<L: JournalLog> Journal<L> {
         }
     }
 
-    /// Records a gap if the log has no snapshot and its first files are deleted. The caller knows from the exports that
-    /// there was a snapshot, so it must have been in the deleted files.
+    /// Records a gap if the log has no snapshot and its first files are deleted. The caller has found exports, which
+    /// show that the store once had a snapshot. It must have been in the deleted files.
     pub(crate) fn record_gap_if_snapshot_deleted(&self) {
         let state = &mut *self.lock();
         if state.snapshot.is_none() && self.log.start() > 0 {

@@ -33,17 +33,18 @@ impl Journal<StoreLog> {
                 .as_ref()
                 .is_none_or(|snapshot| snapshot.is_empty() || gap.at < snapshot.end)
         };
-        // The tables already hold what was readable from the newest snapshot on. If that snapshot has a gap,
-        // `load_older_snapshot` tries to rebuild the tables from the one before it. Without any snapshot, replay all
-        // that is left of the log.
+        // The tables already hold what was readable from the newest snapshot on. That snapshot counts as incomplete if
+        // it has a gap and the older one cannot be loaded instead.
         let is_snapshot_incomplete =
             gaps.iter().any(is_in_snapshot) && !self.load_older_snapshot(state)?;
+        // Without any snapshot, replay all that is left of the log.
         if state.snapshot.is_none() {
             self.tables
                 .replace(&self.replay(self.log.start().max(0)..self.log.end())?.0);
         }
         self.apply_low_watermarks(&self.tables)?;
-        // Recover the progress of waiting messages from their copies, so that nothing is delivered twice.
+        // Recover the progress of waiting messages from their copies, so that nothing is delivered twice. A complete
+        // snapshot has the progress before it; without one, scan the whole log.
         let snapshot_start = state
             .snapshot
             .as_ref()
@@ -77,7 +78,7 @@ impl Journal<StoreLog> {
         }
         if may_lack_in_flight_state {
             // A lost record may have listed unacknowledged messages. The group's cursor could already be past them, and
-            // they would never be redelivered. So forget the receive state of all groups and topics (`None, None`).
+            // they would never be redelivered. So forget the cursors and the pending messages of all groups and topics.
             self.tables.in_flight.forget(None, None);
             lines.push("groups that receive go on at their oldest unacknowledged message, so they may get later ones \
                         again".to_owned());
@@ -92,9 +93,9 @@ impl Journal<StoreLog> {
         let Some(newest) = &state.snapshot else {
             return Ok(false);
         };
-        // The earlier records can stand in for the newest snapshot only if it merely sums them up. It then ends with
-        // `SnapshotEnd`. A snapshot of imported tables has content that they lack.
-        let follows_from_older = self
+        // The earlier records can stand in for the newest snapshot only if it ends with `SnapshotEnd`. One that ends
+        // with `ReplacingSnapshotEnd` holds imported tables, which are in no earlier record.
+        let adds_nothing_new = self
             .last_header_below(newest.end)?
             .is_some_and(|(_, end)| end.kind == RecordKind::SnapshotEnd);
         // Each record's header has the start offset of the snapshot on which the record builds.
@@ -102,7 +103,7 @@ impl Journal<StoreLog> {
             .last_header_below(newest.start)?
             .map(|(_, head)| head.snapshot);
         let Some(older_start) =
-            older_start.filter(|older| follows_from_older && *older >= self.log.start().max(0))
+            older_start.filter(|older| adds_nothing_new && *older >= self.log.start().max(0))
         else {
             return Ok(false);
         };

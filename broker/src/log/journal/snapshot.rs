@@ -1,8 +1,8 @@
 //! Writes a snapshot: a series of `Change`s that rebuilds all tables, so that older journal records are no longer
 //! needed. It also holds the *queue ends*, the next offset of each consume queue.
 //!
-//! A snapshot is written in batches ("parts"). The journal's lock is released between them, so the changes of
-//! concurrent requests are interleaved with the parts.
+//! A snapshot is written in batches, each of one or more records called *parts*. The journal's lock is released between
+//! batches, so the changes of concurrent requests are interleaved with the parts.
 //!
 //! A reader applies parts and changes in log order. That gives the right tables, because each part holds its items as
 //! they were when it was appended, and so already includes the changes before it.
@@ -19,16 +19,15 @@ use crate::state::{Change, QUEUE_ENDS_GROUP};
 use super::log::RECORD_OVERHEAD;
 use super::{Journal, JournalLog, TableSource, Writer, not_master};
 
-/// A snapshot is due once the changes since the last one are larger than that snapshot, and larger than this many
-/// bytes.
+/// A new snapshot is due once the journal has grown by more than the last snapshot's size, and by more than this.
 const MIN_CHANGE_BYTES: i64 = 1 << 20;
 /// Slaves cannot delete the log file that holds the newest snapshot, or any later file. So a new snapshot is also due
 /// once the log has grown by this multiple of the last snapshot's size.
 const LOG_PER_SNAPSHOT: i64 = 64;
-/// A batch is as large as this many changes of the maximum size. That fills about one record.
+/// A batch ends when its estimated size is this many times `max_queues_per_change`. That fills about one record.
 const CHANGES_PER_BATCH: usize = 4;
 /// The size estimate for a change without a list of queues, in units of one queue offset.
-const ITEM_COST: usize = 16;
+const DEFAULT_CHANGE_COST: usize = 16;
 /// If the disk has more free bytes than this, a snapshot is written without first checking that it fits.
 const PLENTY_OF_ROOM: i64 = 1 << 30;
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
@@ -198,8 +197,8 @@ impl<L: JournalLog> Writer<'_, L> {
             .ended_transactions
             .forget_below(journal.log.min_half_offset());
         let snapshot_start = self.append_parts(journal.table_items(), &mut between_batches)?;
-        // Read the queue ends only after the first part is appended. Any message beyond these ends then lies after the
-        // snapshot's start. So a broker whose log begins with the snapshot still sees that message.
+        // Read the queue ends only after the first part is appended. A message that they do not count then lies after
+        // the snapshot's start, so a broker whose log begins with the snapshot finds it in the log.
         let queue_ends_at = self.append_parts(journal.queue_end_items(), &mut between_batches)?;
         self.append(end_kind, snapshot_start, &[], None)?;
         self.state.queue_ends_at = queue_ends_at;
@@ -238,6 +237,6 @@ fn cost_of(change: &Change) -> usize {
         Change::Offsets { queues, .. } | Change::QueueEnds { ends: queues, .. } => queues.len() + 4,
         Change::LowWatermarkRaised(_, watermark) => watermark.first_offsets.len() + 4,
         Change::Received { steps, .. } => steps.len() * 4,
-        _ => ITEM_COST,
+        _ => DEFAULT_CHANGE_COST,
     }
 }

@@ -73,6 +73,7 @@ impl<L: JournalLog> Journal<L> {
 }
 
 impl<L: JournalLog> Writer<'_, L> {
+    /// Whether the tables come from the journal, without gaps.
     pub(crate) fn is_from_log(&self) -> bool {
         self.state.source == TableSource::Log
     }

@@ -109,8 +109,8 @@ impl<L: JournalLog> Writer<'_, L> {
     /// `CopiesFollow` marker precedes them.
     pub(crate) fn before_copies(&mut self) -> Result<(), Refusal> {
         self.ensure_initial_snapshot()?;
-        // A recent marker covers these copies too. But a failed append may have left an old marker open. That is not
-        // enough, because a new master scans only `copy_scan_len` bytes after the marker.
+        // An open marker covers these copies only if it is recent, because a new master scans just `copy_scan_len`
+        // bytes after it. A failed append may have left an old one open.
         let log = &self.journal.log;
         if self
             .state

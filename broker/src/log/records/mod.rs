@@ -136,8 +136,8 @@ pub(crate) fn scan(
     LogScanner::over(log.clone(), range.start.max(log.min_offset().get())).each(range.end, visit)
 }
 
-/// Like [`scan`], but skips only the known damaged ranges. `scan` would skip the rest of a file after a damaged record
-/// header.
+/// Like [`scan`], but continues right after each known damaged range. `scan` would skip the rest of a file after a
+/// damaged record header.
 pub(crate) fn scan_skipping_damage(
     store: &Store,
     range: Range<i64>,

@@ -24,16 +24,17 @@ pub(crate) enum AddSlaveError {
 
 #[derive(Debug, Default)]
 pub(super) struct AddressHistory {
-    /// The offset up to which the log was sent to this address since this broker started. A reconnecting RocketMQ slave
-    /// may have a log beyond `end_at_start`. That part could be messages that the master lost in a crash, so the slave
-    /// is accepted only if this offset covers it.
+    /// The offset up to which the log was sent to this address since this broker started.
+    ///
+    /// A RocketMQ slave may connect with a longer log than this master had at its start. The excess could be messages
+    /// that the master lost in a crash, so the slave is accepted only if it was sent that much.
     sent: i64,
     refusal_logged_at: Option<Instant>,
 }
 
 impl Slaves {
-    /// Adds a slave to which the log is sent from `start_offset` on. `slave_end` is the log end that the slave has
-    /// reported; it is used only for a RocketMQ 4.9.8 slave.
+    /// Adds a slave to which the log is sent from `start_offset` on. A RocketMQ 4.9.8 slave has no `member`.
+    /// `slave_end`, the log end that the slave has reported, is used only for such a slave.
     pub(crate) fn add(
         &self,
         peer: SocketAddr,
@@ -120,13 +121,14 @@ impl Slaves {
             }
             None => state.rocketmq_acknowledged = state.rocketmq_acknowledged.max(end),
         }
+        // Finish the sends that were waiting for this acknowledgement.
         let replicated = state.take_replicated();
         drop(state);
         replicated.notify(true);
         true
     }
 
-    /// Whether any slave was sent something since this broker started.
+    /// Whether any slave is connected, or was sent a part of the log since this broker started.
     pub(crate) fn has_served(&self) -> bool {
         let state = self.state.lock();
         !state.connected.is_empty() || state.addresses.values().any(|known| known.sent > 0)
@@ -141,6 +143,7 @@ impl Slaves {
             .map_or(0, |known| known.sent)
     }
 
+    /// A refused connection is logged at most once in `REFUSAL_LOG_INTERVAL` for each IP address.
     pub(crate) fn should_log_refusal(&self, peer: SocketAddr) -> bool {
         let mut state = self.state.lock();
         let Some(address) = state.address_history(peer) else {
