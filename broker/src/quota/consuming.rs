@@ -14,8 +14,8 @@ use super::{Owner, QuotaKind, Quotas};
 /// A grant has at most `limit per second / GRANTS_PER_SECOND` messages, so that queues and consumers share the quota
 /// fairly.
 const GRANTS_PER_SECOND: i64 = 10;
-/// The maximum random delay added before a throttled request retries, so that all waiting requests have the same
-/// chance. A bucket takes longer than this to fill up, so the delay wastes no tokens.
+/// The maximum random delay before a throttled request retries, so that the same request does not always come first. A
+/// bucket takes longer than this to fill up, so the delay wastes no tokens.
 const RETRY_JITTER: Duration = Duration::from_millis(100);
 /// The maximum wait before a retry, without jitter, so that a throttled request soon notices a changed quota or a
 /// revoked permission.

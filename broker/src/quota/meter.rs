@@ -2,6 +2,9 @@
 //!
 //! A request passes whenever the balance is not negative, and may leave a debt. So a batch that is larger than the
 //! bucket gets through, and small requests do not starve large ones.
+//!
+//! The quota `log.bytes` is not a rate, and ignores the balance. It limits a topic's size in the commit log, which
+//! `log_bytes.rs` estimates.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,7 +36,7 @@ pub(super) struct Meter {
 
 #[derive(Debug)]
 struct Bucket {
-    /// Tokens per second, at least 1.
+    /// Tokens per second, or bytes for `log.bytes`. At least 1.
     limit: i64,
     balance: f64,
     refilled_at: Instant,
@@ -44,7 +47,7 @@ struct Bucket {
     limited_requests: i64,
     dropped_oneway_sends: i64,
     last_limited: Option<Instant>,
-    /// Set only for the quota `log.bytes`, which compares the topic's size with `limit` and ignores `balance`.
+    /// Set only for the quota `log.bytes`.
     log_size: Option<LogSize>,
 }
 
@@ -53,7 +56,7 @@ struct LogSize {
     /// The last estimate, plus the bytes sent since then.
     bytes: i64,
     measured_at: Option<Instant>,
-    /// The size according to a sample of the queue files, divided by the estimated size.
+    /// The factor by which estimates are multiplied, found by sampling the topic's queue files.
     correction: f64,
 }
 
@@ -131,6 +134,7 @@ impl Meter {
         due.map(|size| size.measured_at = Some(now)).is_some()
     }
 
+    /// Records a new estimate of the topic's size.
     pub(super) fn set_stored(&self, estimate: i64) {
         if let Some(size) = &mut self.bucket.lock().log_size {
             size.bytes = (estimate as f64 * size.correction) as i64;
@@ -143,7 +147,7 @@ impl Meter {
         }
     }
 
-    /// How long it takes to pay the debt, if there is one.
+    /// `None` if a request may pass now. A topic that is too large has to wait for the next estimate.
     fn time_to_repay_debt(&self, now: Instant) -> Option<Duration> {
         let mut bucket = self.bucket.lock();
         bucket.refill(now);
@@ -229,8 +233,8 @@ impl Exceeded {
         self.wait.as_millis() + 1
     }
 
-    /// The refusal has the code `FLOW_CONTROL`. After `SYSTEM_ERROR`, `SYSTEM_BUSY` or `SERVICE_NOT_AVAILABLE`,
-    /// RocketMQ's producers would retry at once.
+    /// Uses the code `FLOW_CONTROL`, because RocketMQ's producers retry at once if they get `SYSTEM_ERROR`,
+    /// `SYSTEM_BUSY` or `SERVICE_NOT_AVAILABLE`.
     pub(crate) fn to_refusal(&self) -> Refusal {
         let meter = &self.meter;
         let outlook = match meter.key {

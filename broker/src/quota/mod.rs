@@ -1,5 +1,5 @@
-//! Rate limits for topics, consumer groups and accounts (the quota's "owner"). A limit is an attribute of its owner in
-//! the broker's metadata tables, while usage is tracked only in this broker's memory.
+//! Limits on the rates of topics, consumer groups and accounts, and on the sizes of topics. A limit is an attribute of
+//! its *owner* in the broker's metadata tables, while usage is tracked only in this broker's memory.
 
 mod consuming;
 mod log_bytes;
@@ -108,6 +108,7 @@ impl Quotas {
         Some(meter)
     }
 
+    /// Drops the meters of quotas that no longer exist.
     pub(crate) fn forget_removed(&self) {
         let all = self.meters.read().clone();
         for ((owner, kind), meters) in all {

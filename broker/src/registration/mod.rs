@@ -75,6 +75,7 @@ pub(crate) struct Registrar {
     pub(crate) log: Arc<Log>,
     pub(crate) topics: Arc<TopicTable>,
     pub(crate) filter_servers: Arc<FilterServerRegistry>,
+    /// Numbers the changes that need registering. Its method `changed` requests a full registration.
     pub(crate) registration: Arc<Registration>,
     pub(crate) role: Arc<Role>,
     pub(crate) master: Arc<Master>,
@@ -144,8 +145,8 @@ impl Registrar {
         calls.shutdown().await;
     }
 
-    /// Sends registrations until the broker stops. Topic changes are numbered from the broker's startup on. Each name
-    /// server has at most one call in flight, and its next call carries the changes that it lacks.
+    /// Sends registrations until the broker stops. Each name server has at most one call in flight, and its next call
+    /// carries the changes that it lacks.
     async fn register_changes(self: &Arc<Self>, calls: &mut JoinSet<(String, CallOutcome)>) {
         let mut servers = NameServers::default();
         // The name servers for which a task in `reconnects` watches the connection.
@@ -167,8 +168,8 @@ impl Registrar {
             let now = Instant::now();
             let full_body = Arc::new(OnceCell::new());
             for (server, missing_changes) in servers.start_due_calls(recent.total_count, now) {
-                // Send only the changed topics if the server supports that and the list of recent changes still has
-                // them all. An empty list stands for the whole table.
+                // Send only the changed topics if the server supports that and `recent` still has them all. Otherwise
+                // send the whole table.
                 let topics = missing_changes.and_then(|count| recent.last(count));
                 calls.spawn(self.clone().send_registrations(
                     server,
@@ -176,8 +177,7 @@ impl Registrar {
                     full_body.clone(),
                 ));
             }
-            // Publish the number of the last change that was sent to all responsive servers. That wakes the requests
-            // that wait for this change.
+            // Wake the requests that wait for their changes to reach all responsive name servers.
             let sent_up_to = servers.sent_to_all(recent.total_count, now);
             self.registration
                 .registered
@@ -344,7 +344,8 @@ impl Registrar {
         if let Some((code, remark)) = &answer.refusal {
             tracing::warn!(server, code, remark, "registration refused");
         } else if self.config.get().is_slave() {
-            // A slave ignores the list of ordered topics: its topics are a copy of its master's.
+            // Without elections, a slave learns its master's address from the answer. It ignores `order_configs`,
+            // because it copies its topics from the master.
             if !self.role.uses_elections() {
                 self.master
                     .update_from_registration(&answer, &self.identity.address);
@@ -358,8 +359,8 @@ impl Registrar {
         }
     }
 
-    /// Updates the `order` flag of the `registered` topic, or of all topics if it is `None`. The name server's list of
-    /// ordered topics decides.
+    /// Sets each topic's `order` flag to whether the name server lists the topic in `ordered`. If a single topic was
+    /// `registered`, only that one is updated.
     fn apply_ordered_topics(
         self: &Arc<Self>,
         registered: Option<&TopicConfig>,

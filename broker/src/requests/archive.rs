@@ -99,6 +99,7 @@ pub(super) async fn adopt(broker: &Arc<Broker>, request: &Command) -> Handled {
     Ok(success(request).with_body(adopted?.to_wire()))
 }
 
+/// Lists the archive's unneeded objects, and deletes them on request.
 pub(super) fn orphans(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: ArchiveOrphansRequest = request.header()?;
     let orphans = Handle::current().block_on(broker.archiver.orphans(header.remove))?;

@@ -152,8 +152,7 @@ fn assigned_queues(
     )
 }
 
-/// The handler waits for the name servers, so it runs in its own task, outside the concurrency limit for admin
-/// requests.
+/// Answers from its own task, outside the concurrency limit for admin requests, because it waits for the name servers.
 pub(crate) fn query_assignment(
     cx: &mut RequestContext<'_, '_>,
     request: Command,

@@ -18,9 +18,9 @@ use crate::services::Broker;
 
 use super::{access, offsets};
 
-/// How long a request waits for the broker to catch up. A connection is not read while its requests wait, so a request
-/// that arrives meanwhile may wait twice. Both waits together must stay below 1 s, because the gRPC proxy gives up on a
-/// receive 1 s after its poll time.
+/// How long a request waits for the broker to catch up. A connection is not read meanwhile, so its next request may sit
+/// out this wait and then its own. Together they must stay below 1 s, because the gRPC proxy gives up on a receive 1 s
+/// after its poll time.
 pub(super) const CATCH_UP_WAIT: Duration = Duration::from_millis(400);
 
 /// Whether a request is served without waiting. Exempt are the requests that master and slaves need in order to catch
@@ -36,8 +36,8 @@ pub(super) fn is_exempt(broker: &Broker, command: &Command) -> bool {
 }
 
 pub(super) fn is_admitted_after_wait(broker: &Broker, source: Source, command: &Command) -> bool {
-    // Recognise the requests of producers and consumers by their code. Their rights do not identify them, because
-    // without access control everybody is an admin.
+    // *Traffic* is the requests of producers and consumers. It is recognised by the request code and not by the
+    // sender's rights, because without access control everybody is an admin.
     let is_traffic = Trait::Traffic.applies_to(command.code);
     match broker.log.catch_up.state().phase {
         // `Stale`: the broker serves with an unverified copy of the catalog.
@@ -45,6 +45,7 @@ pub(super) fn is_admitted_after_wait(broker: &Broker, source: Source, command: &
         // Still catching up. Allow only changes of master, since the broker may need a new master in order to catch up.
         // Even these requests wait first, so that the broker has time to fetch the current users.
         Phase::Waiting => matches!(command.code, request::ELECT_MASTER | request::HAND_OVER),
+        // The set has not joined the catalog yet.
         Phase::AdminsOnly => {
             !is_traffic
                 && access::check(broker, source, command).is_ok_and(|rights| rights.is_admin())
@@ -54,6 +55,7 @@ pub(super) fn is_admitted_after_wait(broker: &Broker, source: Source, command: &
 
 pub(super) fn refuse(broker: &Broker, command: &Command, answers: &mut Answers<'_>) {
     if command.code == request::QUERY_CONSUMER_OFFSET {
+        // This closes the connection, because RocketMQ's consumer would take an error to mean "no offset".
         offsets::refuse_query(
             answers.connection(),
             "the broker does not follow the catalog yet",

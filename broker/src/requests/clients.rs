@@ -81,9 +81,9 @@ pub(crate) fn consumer_ids(broker: &Arc<Broker>, request: &Command) -> Handled {
         .iter()
         .any(|member| source_of(&member.connection).gateway_client.is_some());
     if has_gateway || broker.config.get().store.master_address.is_some() {
-        // Clients come through a gateway or a load balancer (`master_address`). A client may then be connected twice:
-        // directly and through the load balancer, or through a new gateway and one that has died. If its id were listed
-        // twice, the queues assigned to the second entry would have no reader.
+        // With a gateway or a load balancer (at `master_address`), a client may be connected twice: directly and
+        // through the load balancer, or through a new gateway and one that has died. If its id were listed twice, the
+        // queues assigned to the second entry would have no reader.
         consumer_id_list.sort();
         consumer_id_list.dedup();
     }

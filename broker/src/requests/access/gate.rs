@@ -73,8 +73,8 @@ pub(crate) fn check(broker: &Broker, source: Source, command: &Command) -> Resul
     if let Some((client, request)) = unwrap_forwarded(control, source, command) {
         return check(broker, client, &request);
     }
-    // A proxy sends probes to see whether the broker is reachable. They name no account, so authenticating them would
-    // fill the audit log with refusals. Answer them with "not supported" instead.
+    // A proxy sends probes to see whether the broker is reachable. A probe names no account, so each would put a
+    // refusal into the audit log. Answer "not supported" instead.
     if code == request::DESCRIBE_FOR_SDK && command.ext.contains(PROBE_FIELD) {
         return Err(not_supported(code));
     }
@@ -85,6 +85,7 @@ pub(crate) fn check(broker: &Broker, source: Source, command: &Command) -> Resul
     );
     let required_rights = || rights_in_fields(code, |name| command.ext.get(name));
     let caller = if command.ext.contains(SDK_PEER) {
+        // The proxy has made this request for a gRPC client.
         let sdk: SdkCaller<'_> = command.header().unwrap_or_default();
         let caller = control
             .identify_sdk(code, &sdk, source.peer)
@@ -96,7 +97,7 @@ pub(crate) fn check(broker: &Broker, source: Source, command: &Command) -> Resul
         }
         caller
     } else {
-        // A denied send falls through to the full check, which reports the reason.
+        // Try a cheaper check for a send. If it fails, the send is checked again below, which reports the reason.
         if is_send
             && control
                 .authorize_via(&acl_request, source.gateway_client, required_rights())
@@ -118,6 +119,7 @@ pub(crate) fn check(broker: &Broker, source: Source, command: &Command) -> Resul
         // which features a broker has.
         None => return Err(not_supported(code)),
     };
+    // Check the topics and groups that the request names, and then the messages that it refers to.
     rights.require_named(command)?;
     for requirement in requirements {
         if let Requirement::Message(level) = *requirement {

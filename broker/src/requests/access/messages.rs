@@ -1,6 +1,6 @@
 //! Authorises requests that refer to messages by log offset, id or receipt handle, by looking up the messages' real
-//! topics. This cannot be left to the handlers. A former master forwards requests to the new master under its own
-//! signature, so it must check the client's rights first.
+//! topics. This happens before the handler runs, because a former master may instead forward the request to the new
+//! master under its own signature.
 
 use std::time::Duration;
 
@@ -50,8 +50,8 @@ pub(super) fn require(
         request::CONSUMER_SEND_MSG_BACK => {
             let header: ConsumerSendMsgBackRequest<'_> = command.header()?;
             let message = read_message(broker, command, header.offset)?;
-            // Also require the right on the topic in which the record is stored: a delayed or half message that is
-            // still in a system topic cannot have been consumed.
+            // The check below uses the destination of a delayed or half message. But a message that still waits in a
+            // system topic cannot have been consumed, so also require the right on the topic that stores the record.
             rights.require([level.on_topic(message.topic())])?;
             message
         }
@@ -119,7 +119,7 @@ fn message_not_found(log_offset: i64, why: &str) -> Refusal {
     ))
 }
 
-/// Reads the message at `log_offset`. A missing message must be refused here: by the time the handler runs, another
+/// Reads the message at `log_offset`. Refuses the request if there is none: by the time the handler runs, another
 /// account's message may have that offset.
 fn read_message(
     broker: &Broker,
@@ -165,6 +165,7 @@ fn is_in_its_queue(broker: &Broker, message: &MessageView) -> Result<bool, Refus
     let topic = message.topic();
     let offset = message.queue_offset();
     wait_for_dispatch(broker, at);
+    // Look in memory first, and use the blocking lookup only if that finds no matching entry.
     let queue = broker.store.queues().get(topic, message.queue_id());
     let queue = queue.filter(|queue| (queue.min_offset()..queue.max_offset()).contains(&offset));
     let mut bytes = Vec::new();

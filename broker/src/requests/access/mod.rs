@@ -71,8 +71,8 @@ pub(crate) fn check_files(config: &BrokerConfig) -> Result<(), AclFileError> {
     .map(drop)
 }
 
-/// Validates the initial users that the configuration asks for, and saves them if `persist` is set. Warns about users
-/// and policies that have no effect.
+/// Validates the initial users that the configuration asks for, and saves them if `persist` is set. Warns if the broker
+/// will ignore any users or policies.
 fn prepare_initial_users(config: &BrokerConfig, persist: bool) -> Result<(), AclFileError> {
     let user_config = &config.users;
     let file = config.users_file();

@@ -1,5 +1,5 @@
-//! The admin requests for RocketMQ's ACL 1.0 files (`plain_acl.yml`; `PlainPermissionManager` of RocketMQ 4.9.8). No
-//! answer contains a secret key.
+//! The admin requests for RocketMQ 4.x accounts and white lists (`plain_acl.yml`; `PlainPermissionManager` of RocketMQ
+//! 4.9.8). No answer contains a secret key.
 
 use std::sync::Arc;
 

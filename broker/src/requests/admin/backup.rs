@@ -18,7 +18,7 @@ use crate::services::Broker;
 
 use super::super::context::{Handled, success};
 
-/// How long a backup waits for the end of the log to be confirmed, so that no failover can truncate it.
+/// How long a backup waits for the end of the log to be confirmed.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 
 struct CopyRange {
@@ -59,13 +59,15 @@ fn range_to_copy(broker: &Broker) -> Result<CopyRange, Refusal> {
     })
 }
 
+/// The *queue list* holds what a restore cannot derive from the log: where each queue begins, and which topics were
+/// deleted.
 fn compressed_queue_list(broker: &Broker, first: i64) -> Result<Vec<u8>, Refusal> {
     CompressionType::Zlib
         .compress(backup::catalogue(&broker.store, first).as_bytes(), 3)
         .map_err(|error| Refusal::error(error.to_string()))
 }
 
-/// Returns the log range to copy and a compressed list of the queues.
+/// Returns the log range to copy and the queue list.
 pub(crate) fn begin(broker: &Arc<Broker>, request: &Command) -> Handled {
     // Refuse on a lagging slave: the backup would carry the current time but lack recent data.
     if let Some(lag_problem) = broker.replication.lag_problem() {
@@ -94,6 +96,7 @@ pub(crate) fn begin(broker: &Arc<Broker>, request: &Command) -> Handled {
 /// Tells a standby what to copy, and records how far it has copied.
 pub(crate) fn follow(broker: &Arc<Broker>, request: &Command) -> Handled {
     let not_yet = |why| Refusal::unavailable(RefusalKind::NotMaster, why);
+    // A new master also refuses while its queues may still lack messages.
     if broker.config.get().is_slave() || broker.log.awaits_messages() {
         return Err(not_yet("this broker is not the master of its set"));
     }
@@ -118,8 +121,8 @@ pub(crate) fn follow(broker: &Arc<Broker>, request: &Command) -> Handled {
         time,
         is_confirmed,
     } = range_to_copy(broker)?;
-    // A master without a lease may have been replaced. It would then tell the standby that its copy is complete,
-    // although the new master has more messages.
+    // A master that is out of touch with its slaves may have been replaced. It must not tell the standby that the copy
+    // is complete, since the new master may have more messages.
     if !is_confirmed || !broker.replication.is_in_touch() {
         return Err(not_yet("the slaves have not confirmed the end of the log"));
     }
@@ -133,8 +136,8 @@ pub(crate) fn follow(broker: &Arc<Broker>, request: &Command) -> Handled {
     range.set = broker.identity.name.to_string();
     range.file_size = broker.store.log().file_size();
     range.has_standby = broker.log.has_standby();
-    // Each deletion of a topic is recorded at a higher log offset than the previous one, so the highest offset shows
-    // the standby whether there are new deletions.
+    // Each deletion of a topic has a higher log offset than the previous one, so this maximum changes with every
+    // deletion.
     let deletions = broker.store.queues().deleted_topics().into_iter();
     range.deletions = deletions.map(|(_, below)| below).max().unwrap_or(0);
     let users = broker
@@ -143,6 +146,8 @@ pub(crate) fn follow(broker: &Arc<Broker>, request: &Command) -> Handled {
         .and_then(|access| access.users().ok());
     range.users = users.map(|users| format!("{:?}", users.catalog_version()));
     let answer = success(request).with_ext(RANGE_FIELD, &String::from_utf8_lossy(&range.to_wire()));
+    // The standby needs a new queue list only if its copy is missing or begins before this log, or if a topic was
+    // deleted.
     if report.first >= Some(first) && report.deletions == range.deletions {
         return Ok(answer);
     }

@@ -33,9 +33,8 @@ pub(crate) fn clean_unused_topics(broker: &Arc<Broker>, request: &Command) -> Ha
         // This slave follows its master's journal, and deletes nothing itself: its topic table may lag behind its
         // commit log, so a new topic could look unused here.
         //
-        // Some tools send the request to the master and every slave, so the slave normally answers with success. But if
-        // the sender has mistaken it for the master, no broker would delete the queues. The slave therefore refuses if
-        // masters are elected, if it was recently the master, or if the master is unreachable.
+        // Some tools send the request to the master and every slave, so the slave answers with success, unless the
+        // sender may have mistaken it for the master.
         if !may_leave_to_master(broker) {
             broker.log.refuse_on_slave()?;
         }

@@ -23,7 +23,7 @@ use crate::state::Change;
 
 use super::super::context::{AuthorizedRequest, Handled, PendingResponse, success};
 
-/// Returns the configuration as a properties file. With `ORIGINS_FIELD`, returns where the values come from.
+/// Returns the configuration as a properties file. With `ORIGINS_FIELD`, returns the source of each value instead.
 pub(crate) fn get(broker: &Arc<Broker>, request: &Command) -> Handled {
     if request.ext.contains(ORIGINS_FIELD) {
         let origins = broker.catalog.keys.origins();
@@ -70,7 +70,7 @@ fn derived_keys(broker: &Broker) -> Vec<(&'static str, String)> {
     found
 }
 
-/// Changes keys of this broker. With `CLUSTER_FIELD`, changes one broker key in the catalog.
+/// Changes this broker's own configuration. With `CLUSTER_FIELD`, changes one key for the whole cluster instead.
 pub(crate) fn update(
     broker: &Arc<Broker>,
     request: &Command,
@@ -129,6 +129,7 @@ fn update_locally(
     requested: &PropertiesFile,
 ) -> Result<PendingResponse, Refusal> {
     check_changes(broker, requested).map_err(Refusal::error)?;
+    // The new settings may shorten the retention of topics. The archive's table must then record these reductions.
     let reductions = broker.metadata.reductions_by_settings(requested);
     // Name servers learn `brokerPermission` as part of each topic's permission, and reread a master's topics only when
     // their version changes. So setting this key must also raise the topics' version.
@@ -158,6 +159,7 @@ fn update_locally(
         .entries()
         .any(|entry| entry.key.trim() == "fileReservedTime")
     {
+        // The new value also applies to the existing log, in place of the recorded retention periods.
         broker.log.on_retention_set_by_request();
     }
     if [

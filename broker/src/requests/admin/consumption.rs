@@ -45,8 +45,8 @@ fn add_progress(
 ) {
     let counts_losses = !is_offline_and_unsubscribed(broker, group, topic);
     for queue_id in 0..queues {
-        // The backlog below leaves out messages that were deleted before the group consumed them. Count those as lost
-        // first.
+        // The backlog below leaves out messages that were deleted before the group consumed them. Add those to the
+        // group's lost messages first, unless the group has dropped the topic and is offline.
         if counts_losses {
             broker
                 .positions
@@ -88,6 +88,8 @@ pub(crate) fn consume_stats(broker: &Arc<Broker>, request: &Command, rights: &Ri
             tracing::debug!(group, topic, "consume stats: the topic is not known");
             continue;
         };
+        // If an online group has dropped the topic or broadcasts (`has_unsubscribed`), the topic is always left out. If
+        // an offline group has dropped it, it is left out only on request.
         let is_dropped_and_excluded = request.ext.contains(WITHOUT_DROPPED_FIELD)
             && is_offline_and_unsubscribed(broker, group, &topic);
         if is_dropped_and_excluded
@@ -116,6 +118,7 @@ pub(crate) fn consume_stats(broker: &Arc<Broker>, request: &Command, rights: &Ri
     });
     body.offset_table = progress.collect();
     let mut answer = success(request).with_body(body.to_wire());
+    // The numbers of lost messages go into header fields.
     for loss in broker.positions.losses.list() {
         if loss.group == group && rights.sees_group_in_topic(group, &loss.topic) {
             answer.ext.push(&loss.key(), &loss.messages.to_string());
@@ -185,6 +188,7 @@ pub(crate) fn topic_stats(broker: &Arc<Broker>, request: &Command) -> Handled {
     for queue_id in 0..queues_in_use(&settings) {
         let min_offset = broker.positions.first_offset(topic, queue_id);
         let max_offset = reader.max_offset(topic, queue_id).get().max(0);
+        // Leave out queues that are both read-only and empty.
         if queue_id >= settings.write_queue_nums && min_offset >= max_offset {
             continue;
         }
@@ -203,8 +207,9 @@ pub(crate) fn topic_stats(broker: &Arc<Broker>, request: &Command) -> Handled {
     Ok(success(request).with_body(body.to_wire()))
 }
 
-/// Returns, for each queue, the lowest offset of all groups except the excluded ones. Offsets before the queue's start
-/// are ignored. As in RocketMQ, an offset is replaced by `i64::MAX` if it is higher than the offset of `compare_group`.
+/// Serves RocketMQ's `QUERY_CORRECTION_OFFSET`: for each queue, the lowest offset of all groups except the excluded
+/// ones. Offsets before the queue's start are ignored. A result above the offset of `compare_group` is replaced by
+/// `i64::MAX`.
 pub(crate) fn correction_offsets(
     broker: &Arc<Broker>,
     request: &Command,

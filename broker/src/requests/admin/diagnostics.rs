@@ -36,6 +36,7 @@ pub(crate) fn damaged_records(broker: &Arc<Broker>, request: &Command, rights: &
     Ok(success(request).with_body(body.to_wire()))
 }
 
+/// Lists the groups whose members differ in their subscriptions.
 pub(crate) fn mixed_subscriptions(
     broker: &Arc<Broker>,
     request: &Command,

@@ -28,7 +28,7 @@ const NO_POOL: i32 = i32::MAX;
 
 pub(crate) fn runtime_info(broker: &Arc<Broker>, request: &Command) -> Handled {
     let mut table = StatsTable::default();
-    table.broker(broker);
+    table.add_broker_state(broker);
     table.add_throughput(broker);
     // Tools learn of a hung disk from this answer, so it must not wait for that disk.
     if !broker.replication.disk_hangs() {
@@ -48,8 +48,7 @@ pub(crate) fn runtime_info(broker: &Arc<Broker>, request: &Command) -> Handled {
 /// How long a group's lost messages are reported after its last loss.
 const LOSS_REPORT_PERIOD_MS: i64 = 24 * 3_600_000;
 
-/// A younger log counts as this old when its average growth is computed, so that its first messages do not give a huge
-/// rate.
+/// The log's growth is averaged over at least this time, so that its first messages do not give a huge rate.
 const MIN_LOG_AGE_MS: i64 = 60_000;
 
 #[derive(Default)]
@@ -60,7 +59,7 @@ impl StatsTable {
         self.0.insert(key.into(), value.to_string());
     }
 
-    fn broker(&mut self, broker: &Broker) {
+    fn add_broker_state(&mut self, broker: &Broker) {
         self.put("bootTimestamp", broker.started_ms);
         let seconds = (broker.clock.now_ms() - broker.started_ms).max(0) / 1000;
         let days = seconds / 86_400;

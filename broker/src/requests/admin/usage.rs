@@ -23,7 +23,7 @@ use super::consumption::{queues_in_use, store_time};
 /// sampling their files: at most this many queues, for at most `SAMPLE_TIMEOUT`.
 const MAX_SAMPLED_QUEUES: usize = 512;
 const SAMPLE_TIMEOUT: Duration = Duration::from_millis(200);
-/// After this time, the remaining topics are reported without the time of their newest message.
+/// Once a request has taken this long, the remaining topics are reported without the time of their newest message.
 const TIMEOUT: Duration = Duration::from_millis(1500);
 
 struct QueueEstimate {
@@ -82,8 +82,8 @@ fn refine_largest(mut estimates: Vec<&mut QueueEstimate>) {
     }
 }
 
-/// Counts the same queues as `topic_stats`. An internal topic may have no settings; its queues are then taken from the
-/// store.
+/// Counts the same queues as `consumption::topic_stats`. An internal topic may have no settings; its queues are then
+/// taken from the store.
 fn count_messages_and_queues(broker: &Broker, topic: &str) -> TopicUsage {
     let mut usage = TopicUsage::default();
     usage.rate = broker.stats.topic_tps(topic);

@@ -1,16 +1,15 @@
 //! Carries a client's identity in a request that a slave forwards to its master, so that the master can authorise the
 //! client rather than the slave. The slave copies the client's address and credentials into additional header fields,
-//! and the master restores the original request from them. Anyone could forge such fields, so there are three cases:
+//! and the master restores the original request from them.
 //!
-//! 1. The slave has an account, and signs the request itself. If that account is an admin, the master trusts the
-//!    client's address.
-//! 2. The slave has no account, so the client's signature stays in place. The master checks the restored request as if
-//!    it came from the slave's address.
-//! 3. The slave has no account, and its master may run an earlier release that does not know the fields. The slave then
-//!    adds no fields.
+//! Anyone could forge such fields, so the master's trust depends on who has signed:
 //!
-//! IP white lists do not apply to a client behind a gateway. A `Source` has the address of a connection's peer and, if
-//! the peer claims to be a gateway, the address of the gateway's client.
+//! - A slave with an account signs the request itself. If that account is an admin, the master trusts the client's
+//!   address.
+//! - A slave without an account leaves the client's signature in place. The master checks the restored request as if it
+//!   came from the slave's address.
+//!
+//! The fields also say whether the client came through a gateway, because IP white lists then do not apply.
 
 use std::net::IpAddr;
 
@@ -40,7 +39,8 @@ pub(super) struct Signing {
 
 /// On the slave: builds the request to forward.
 pub(super) fn wrap_forwarded(request: &Command, source: Source, signing: Signing) -> Command {
-    // A signature covers only the values of the fields, so an empty marker field keeps the client's signature valid.
+    // Mark the request as forwarded. A signature covers only the values of the fields, so this empty one keeps the
+    // client's signature valid.
     let mut forwarded = request.clone().with_ext(FORWARDED, "");
     // Never pass on values that the client itself has put into these fields.
     forwarded.ext.remove(CLIENT_ADDRESS_FIELD);
@@ -78,7 +78,7 @@ pub(crate) fn unwrap_forwarded(
     forwarded: &Command,
 ) -> Option<(Source, Command)> {
     let client: IpAddr = forwarded.ext.get(CLIENT_ADDRESS_FIELD)?.parse().ok()?;
-    let source = Source::from_forwarded(forwarded, client);
+    let claimed = Source::from_forwarded(forwarded, client);
     let mut request = forwarded.clone();
     request.ext.remove(CLIENT_ADDRESS_FIELD);
     request.ext.remove(CLIENT_GATEWAY_FIELD);
@@ -92,18 +92,18 @@ pub(crate) fn unwrap_forwarded(
     // An admin has signed the forwarded request, so its client fields are trusted. `allows` logs no denial, because the
     // code below may still accept the request.
     if control.allows(&control.sender_via(forwarded, peer), Right::ADMIN) {
-        return Some((source, request));
+        return Some((claimed, request));
     }
     // No admin has signed, so assume that the slave has no account and has left the client's signature in place. Anyone
     // could have forged the client address, so use the peer's address instead. A claim that the client used a gateway
     // is safe to accept, because it only disables the IP white lists.
     let gateway_client = peer
         .gateway_client
-        .or(source.gateway_client.map(|_| peer.peer));
+        .or(claimed.gateway_client.map(|_| peer.peer));
     let peer = Source {
         gateway_client,
         ..peer
     };
-    // If the access keys differ, a non-admin has signed for someone else, so the fields are not used.
+    // The signer is no admin, so it may forward only a request that was made under the same access key.
     (request.ext.get(ACCESS_KEY) == forwarded.ext.get(ACCESS_KEY)).then_some((peer, request))
 }

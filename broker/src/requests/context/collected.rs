@@ -21,10 +21,10 @@ use super::pending_queues::PendingQueues;
 #[derive(Debug)]
 pub(crate) struct CollectedSends {
     pub(crate) requests: Vec<SendRequest>,
-    /// The last refusal for each queue in which a quota has refused a send. Sends that were pipelined behind the
-    /// refused one are refused too, to keep their order (`send/quota.rs`).
+    /// The queues in which a quota has refused a send, each with its last refusal. Sends that were pipelined behind the
+    /// refused one are refused too, to keep their order. `send/quota.rs` computes the keys.
     pub(crate) interrupted: HashMap<u64, Exceeded>,
-    /// The order of the sends that wait in separate tasks, by topic.
+    /// Keeps sends in order while they wait in separate tasks, for example for a deduplication window to load.
     pub(crate) pending_queues: PendingQueues,
     pub(crate) buffers: StoreBuffers,
     pub(crate) pending_dispatch: PendingDispatch,
@@ -151,7 +151,8 @@ pub(crate) fn account_of<'c>(control: &AccessControl, command: &'c Command) -> O
 pub(crate) type Planned<'c> = (&'c SendRequest, Plan<'c>);
 
 /// Tracks messages that are appended but not yet dispatched to the consume queues. Dispatch is deferred until the
-/// producer's answers are written. If there are only a few messages, the connection's own thread then dispatches them.
+/// producer's answers are written. The connection's thread then does it for a few messages, or wakes the dispatch
+/// thread for more.
 #[derive(Debug)]
 pub(crate) struct PendingDispatch {
     store: Arc<Store>,

@@ -4,8 +4,8 @@
 //! A broker forwards in two cases:
 //!
 //! - It is passing, or has recently passed, the master role to a slave (a *handover*). `broker.forwarding` tracks that
-//!   period, the *window*. It opens when the broker stops accepting messages and closes 40 s after it has become a
-//!   slave.
+//!   period, the *window*, which opens when the broker stops accepting messages and closes 40 s after the broker has
+//!   become a slave.
 //! - It is a slave, and the name servers elect the masters. This needs no window, so it also covers a former master
 //!   that has restarted.
 //!
@@ -26,8 +26,8 @@ use super::client_fields::{Signing, wrap_forwarded};
 use crate::base::{Refusal, boot_time};
 use crate::services::Broker;
 
-/// A handover counts as failed once it has lasted this many times the hold time. Requests are then refused without
-/// waiting, so that producers have time to try another broker.
+/// Once a handover has lasted, or an elected master has been unreachable, for this many hold times, requests are
+/// refused without waiting. Producers then have time to try another broker.
 const HOLDS_PER_HANDOVER: u32 = 2;
 const RETRY_BACKOFF: Duration = Duration::from_millis(20);
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
@@ -88,8 +88,8 @@ impl ForwardQueue {
         while !pending.is_empty() {
             let is_last_attempt = boot_time() >= deadline || broker.stopping.is_cancelled();
             if let Some(master) = connect_to_master(broker).await {
-                // If a request removes messages, hold back the later requests until it is answered. The last attempt
-                // sends everything.
+                // Requests behind one that removes messages, such as the recall of a timer, are sent only after it is
+                // answered. The last attempt sends everything.
                 let later = pending.split_off(if is_last_attempt {
                     pending.len()
                 } else {
@@ -97,10 +97,11 @@ impl ForwardQueue {
                 });
                 let signing = Signing {
                     has_account: broker.account.is_some(),
+                    // A master that authorises forwarded clients itself knows the fields.
                     master_knows_fields: broker.master.authorizing_address().is_some(),
                 };
                 pending = forward_batch(&master, signing, pending, is_last_attempt, answers).await;
-                // A former master delays its shutdown while clients still use it.
+                // A former master delays its shutdown while clients still use it. This use was zero seconds ago.
                 broker.forwarding.record_use(Duration::ZERO);
                 let all_answered = pending.is_empty();
                 pending.extend(later);
@@ -143,8 +144,8 @@ fn is_slave_of_elected_master(broker: &Broker) -> bool {
         && broker.master.unreachable_for() < broker.timings.master_wait * HOLDS_PER_HANDOVER
 }
 
-/// How many requests may be forwarded together: up to and including the first that removes messages, such as the recall
-/// of a timed message. If that request were retried after later sends, it could remove their messages.
+/// How many requests may be forwarded together: up to and including the first that removes messages. If that request
+/// were retried after later sends, it could remove their messages.
 fn count_up_to_removal(requests: &[Command]) -> usize {
     let removal = requests
         .iter()

@@ -196,8 +196,8 @@ impl RequestContext<'_, '_> {
         Ok(())
     }
 
-    /// Runs `work` within the concurrency limit for admin requests. If `work` waits for another process, it would hold
-    /// up the other admin requests, so its request code needs a separate limit in `permits::semaphore_for`.
+    /// Runs `work` within the concurrency limit for admin requests. Work that waits for another process needs a
+    /// separate limit in `permits::semaphore_for`, or it would hold up the other admin requests.
     pub(crate) fn run_blocking<A: Into<PendingResponse>>(
         &mut self,
         request: Command,
