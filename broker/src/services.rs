@@ -51,6 +51,7 @@ pub struct Broker {
     /// Names and addresses of this broker.
     #[doc(hidden)]
     pub identity: Identity,
+    /// What identifies this broker on its machine.
     pub(crate) local_identity: Arc<LocalIdentity>,
     /// Wall clock.
     #[doc(hidden)]
@@ -64,7 +65,9 @@ pub struct Broker {
     pub store: Arc<Store>,
     /// Whether this broker has been able to store messages at any time since it started.
     pub(crate) has_worked: AtomicBool,
+    /// The background check of the store for damage.
     pub(crate) scrub: Scrub,
+    /// Tracks how long a former master forwards requests to its successor.
     pub(crate) forwarding: Arc<Forwarding>,
     /// Topics.
     #[doc(hidden)]
@@ -84,7 +87,7 @@ pub struct Broker {
     /// The waiting long polls.
     #[doc(hidden)]
     pub held: Arc<HeldPulls>,
-    /// The budget for pulls of old messages.
+    /// Throttles pulls of old messages.
     #[doc(hidden)]
     pub old_reads: Arc<OldReads>,
     /// Locks on queues.
@@ -99,6 +102,7 @@ pub struct Broker {
     /// SQL filters registered by heartbeats.
     #[doc(hidden)]
     pub registered_filters: Arc<RegisteredFilters>,
+    /// The table of deployed filters and their attachments.
     pub(crate) deployed: Arc<DeployedFilterTable>,
     /// Chooses which producer gets the check of a transaction.
     #[doc(hidden)]
@@ -122,7 +126,7 @@ pub struct Broker {
     #[doc(hidden)]
     pub master: Arc<Master>,
     pub(crate) role: Arc<Role>,
-    /// Tracks which topic changes the name servers know. `registrar` sends them.
+    /// Tracks which topic changes the name servers know. `registrar` makes the calls to them.
     #[doc(hidden)]
     pub registration: Arc<Registration>,
     /// The credentials with which this broker signs its requests to other servers.
@@ -156,16 +160,19 @@ pub struct Broker {
     pub(crate) proxy: std::sync::OnceLock<Option<Arc<dyn minimq_common::monitoring::Monitored>>>,
     pub(crate) log: Arc<Log>,
     pub(crate) metadata: Arc<Metadata>,
+    /// Delivers timers and messages with a delay level.
     pub(crate) waiting: Arc<Waiting>,
     pub(crate) transactions: Arc<Transactions>,
     pub(crate) sends: Arc<Sends>,
     pub(crate) quotas: Arc<Quotas>,
+    /// The service that changes `locks`.
     pub(crate) locking: Arc<Locking>,
     pub(crate) positions: Arc<Positions>,
     pub(crate) archiver: Arc<Archiver>,
     pub(crate) archive_reads: Arc<ArchiveReads>,
     pub(crate) retention: Arc<Retention>,
     pub(crate) retries: Arc<Retries>,
+    /// The service that manages and applies the filters in `deployed`.
     pub(crate) filters: Arc<Filters>,
     pub(crate) pulls: Arc<Pulls>,
     pub(crate) receives: Arc<ReceiveService>,

@@ -27,7 +27,8 @@ impl Broker {
             self.wait_for_dispatch_and_index().await;
             self.delay.wait_for_next_round().await;
             let broker = self.clone();
-            // Errors are ignored here, because a periodic task retries and logs them.
+            // `maintain_journal` persists the offset commits. Errors are ignored here, because a periodic task retries
+            // and logs them.
             let _ = tokio::task::spawn_blocking(move || {
                 broker.retention.expire(Tier::Local);
                 broker.replication.maintain_journal()

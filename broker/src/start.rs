@@ -27,8 +27,8 @@ use crate::{archiver, ha, metrics, start_check};
 
 /// How long in-flight requests may take when the broker stops.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long sends may still wait for a slave while the broker stops. A producer then gets 2 s more to read its last
-/// answers. The sum must stay below `DRAIN_TIMEOUT`, so that its connection is closed normally, not by force.
+/// How long sends may still wait for a slave while the broker stops. The server then gives a producer 2 s to read its
+/// last answers. Both times together must stay below `DRAIN_TIMEOUT`, or the connection is closed by force.
 const SLAVE_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a master waits for the catalog before it first registers its topics.
 const CATALOG_TIMEOUT: Duration = Duration::from_secs(2);
@@ -157,8 +157,8 @@ impl Broker {
         let latencies = monitoring.is_some().then(Arc::<Latencies>::default);
         let peers = RemotePeers(broker.client.clone());
         let mut attachment_check = AttachmentCheck::new(broker.filters.clone(), peers);
-        // Before serving, find out whether the cluster has a catalog, whether other masters apply consumer filters that
-        // this broker lacks, and whether another broker has replaced this master.
+        // Before serving, find out whether the cluster has a catalog, whether other sets have filter attachments that
+        // this one lacks, and whether another broker has replaced this master.
         let ((), _, other_master) = tokio::join!(
             broker.catalog.probe(),
             attachment_check.compare(),
@@ -213,12 +213,14 @@ async fn open_store(
 }
 
 async fn prepare_to_serve(broker: &Arc<Broker>, addrs: &[SocketAddr]) {
-    // Another broker on this machine may hold one of these ports as its replication port. Ask it to release the port.
+    // The server does not listen on `addrs` yet. If another broker on this machine uses one of their ports for
+    // replication, ask it to release that port.
     for addr in addrs {
         ha::port::request_release(*addr).await;
     }
     let journal_broker = broker.clone();
-    // Write the pending metadata before serving. On failure, the periodic journal task reports and retries it.
+    // A master opens its journal and adds the system topics and groups. On failure, the periodic journal task reports
+    // and retries that.
     let _ =
         tokio::task::spawn_blocking(move || journal_broker.replication.maintain_journal()).await;
 }
@@ -287,6 +289,7 @@ impl Running {
         broker.replication.leave_master().await;
         broker.stopping.cancel();
         broker.waiting.stop_delivery();
+        // An elected broker steps down if it is still master, and tells the name servers that it leaves.
         broker.replication.leave_set().await;
         broker.registrar.unregister().await;
         broker.pulls.resume_all_polls();
@@ -307,6 +310,7 @@ impl Running {
             journal_broker.log.journal.writer()?.write_buffered()
         })
         .await;
+        // Give the slaves a moment to copy the end of the log, and disconnect them.
         broker.slaves.finish(broker.log.end()).await;
         broker.tasks.close();
         broker.tasks.wait().await;

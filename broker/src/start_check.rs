@@ -57,6 +57,7 @@ pub(crate) async fn check(config: &Config<BrokerConfig>) -> Result<(), StartErro
     access::check_files(&settings)?;
     settings.server_tls().check()?;
     settings.client_tls().check()?;
+    // With a fixed port, `bind` only chooses the addresses, so a running broker is no obstacle.
     let listeners = Listeners::bind(&settings, 0)?;
     for addr in &listeners.addrs {
         check_address(*addr)

@@ -5,7 +5,7 @@
 //! `request` for each frame, then `end_of_read`, and finally `answers_written`. Most requests are handled at once. The
 //! connection's `Session` collects the others, and `end_of_read` serves them in this order:
 //!
-//! 1. `awaiting_catalog`: *held* requests, which arrive before the broker has caught up with the catalog.
+//! 1. `awaiting_catalog`: requests that arrive before the broker has caught up with the catalog.
 //! 2. `after_sends`: *queued* requests, which must take effect after the sends before them.
 //! 3. `sends`, which are appended to the log together.
 //! 4. `forwarded`: requests that a slave passes on to its master.
@@ -48,16 +48,16 @@ impl BrokerService {
         Self { broker }
     }
 
-    /// Serves the held requests. Rights are checked after the wait for the catalog, so that the catalog's users apply.
-    async fn serve_held(&self, session: &mut Session, answers: &mut Answers<'_>) {
-        let held = session.awaiting_catalog.take().unwrap_or_default();
-        if !held.is_empty() {
+    /// Checks the requests' rights only after the wait for the catalog, so that the catalog's users apply.
+    async fn serve_awaiting_catalog(&self, session: &mut Session, answers: &mut Answers<'_>) {
+        let awaiting = session.awaiting_catalog.take().unwrap_or_default();
+        if !awaiting.is_empty() {
             self.broker
                 .catalog
                 .wait_until_caught_up(catching_up::CATCH_UP_WAIT)
                 .await;
         }
-        for command in held {
+        for command in awaiting {
             answers.answers_to(command.code);
             if catching_up::is_admitted_after_wait(&self.broker, session.source(), &command) {
                 self.request(session, command, answers);
@@ -131,10 +131,10 @@ impl Service for BrokerService {
                 .with_ext(FINGERPRINT_FIELD, &self.broker.local_identity.fingerprint);
             return answers.answer(command.id(), answer);
         }
-        if let Some(held) = &mut session.awaiting_catalog
+        if let Some(awaiting) = &mut session.awaiting_catalog
             && !catching_up::is_exempt(&self.broker, &command)
         {
-            return held.push(command);
+            return awaiting.push(command);
         }
         // These requests must take effect after the sends that were collected before them.
         if !session.sends.is_empty()
@@ -149,9 +149,9 @@ impl Service for BrokerService {
         }
         let rights = match access::check(&self.broker, session.source(), &command) {
             Ok(rights) => rights,
-            // Admin tools send the same change of users to each replica. If an earlier copy of the request has changed
-            // the caller's own password, this copy is signed with the old one. Let it through; its handler checks the
-            // rights again.
+            // Admin tools send the same change of users to each member of the set. A change of the caller's own
+            // password may already be in effect here, while this request is still signed with the old one. Let the
+            // request through; its handler checks the rights again.
             Err(_) if users::may_be_repeat(&self.broker, &command) => Rights::UNLIMITED,
             Err(refusal) => return answers.answer(command.id(), refusal.to_answer(command.id())),
         };
@@ -166,7 +166,7 @@ impl Service for BrokerService {
 
     async fn end_of_read(&self, session: &mut Session, answers: &mut Answers<'_>) {
         if session.awaiting_catalog.is_some() {
-            Box::pin(self.serve_held(session, answers)).await;
+            Box::pin(self.serve_awaiting_catalog(session, answers)).await;
         }
         if !session.after_sends.is_empty() {
             // Boxed, so that this rarely used future does not enlarge every connection's task.
@@ -225,7 +225,7 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<(), Ref
             cx.session.forwarded.push(command);
             Ok(())
         }
-        // As in RocketMQ, the VIP port serves no pulls.
+        // As in RocketMQ, the second client port (the "VIP port") serves no pulls.
         request::PULL_MESSAGE | request::LITE_PULL_MESSAGE if !cx.session.vip => {
             pull::pull(cx, command)
         }

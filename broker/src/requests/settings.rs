@@ -74,7 +74,8 @@ pub(super) fn serve(
 }
 
 impl SettingChange {
-    /// Makes the change, and answers when it is durable.
+    /// Makes the change, and answers when it is durable. Each `and_…` call on a `PendingResponse` adds something else
+    /// for the answer to wait for, such as the registration with the name servers.
     pub(super) fn write(
         self,
         broker: &Arc<Broker>,
@@ -86,7 +87,7 @@ impl SettingChange {
             _ => success(request),
         };
         let sender = AuthorizedRequest::new(request, rights);
-        // Only the catalog can change other sets, so a request that names other sets never goes to the journal.
+        // Only the catalog can change other sets. Without one, `write_to_catalog` refuses a request that names them.
         let names_other_sets = matches!(
             self,
             Self::Topics { sets: Some(_), .. }
@@ -123,8 +124,8 @@ impl SettingChange {
                     .and_recorded_in_archive(Removal::Deletion { topic })
             }
             Self::Groups(groups) => {
-                let (change, changes_topic) = broker.metadata.set_groups(groups)?;
-                answer_after(change).and_registered(changes_topic)
+                let (change, changes_retry_topic) = broker.metadata.set_groups(groups)?;
+                answer_after(change).and_registered(changes_retry_topic)
             }
             Self::DeleteGroup {
                 group,
@@ -223,6 +224,7 @@ impl SettingChange {
     }
 }
 
+/// `share` is `None` in pull mode. In POP mode, `Some(n)` makes each consumer share queues with `n` others.
 fn write_consume_mode(
     broker: &Broker,
     group: &str,

@@ -68,10 +68,10 @@ pub(crate) fn delete(
     let at_all_sets = request.ext.contains(TOMBSTONE_FIELD);
     if let Err(not_master) = broker.log.refuse_on_slave() {
         broker.metadata.check_name(topic)?;
-        // The tools of RocketMQ 5.x send this to the master and every slave, in any order, and stop at the first error.
-        // So a slave reports success if it can assume that the master gets the request too. The deletion then reaches
-        // the slave by replication. The answer keeps the refusal's remark, for a client that has mistaken this slave
-        // for the master.
+        // The tools of RocketMQ 5.x send this request to the master and every slave, in any order, and stop at the
+        // first error. So a slave reports success if it can assume that the master gets the request too. The deletion
+        // then reaches the slave by replication. The answer keeps the refusal's remark, for a client that has mistaken
+        // this slave for the master.
         let mut answer = not_master.to_answer(request.id());
         if !at_all_sets && may_leave_to_master(broker) {
             answer.code = response::SUCCESS;

@@ -5,8 +5,8 @@
 //! watermark to the first message stored at or after the cutoff. Only a master does this. Its slaves get each new
 //! watermark through the journal.
 //!
-//! If an archived topic's recorded retention is longer than its `reserve.time`, the recorded retention applies. Only an
-//! admin request can shorten it.
+//! If an archived topic's recorded retention is longer than its `reserve.time`, the recorded retention applies until an
+//! admin request shortens it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -89,8 +89,8 @@ impl Retention {
         self.stopping.run_until_cancelled(work).await;
     }
 
-    /// A round runs once a minute in both tiers, and sooner after a failure or a change of any topic. The archive is
-    /// still checked only hourly, because `expire` skips each topic until the tier's `period_ms` has passed.
+    /// A round is due once a minute, and sooner after a failure or a change of any topic. That holds for the archive
+    /// too, but most of its rounds do nothing: a round skips each topic until the tier's `period_ms` has passed.
     fn is_round_due(&self, tier: Tier) -> bool {
         let version = self.topics.version();
         let now_ms = self.clock.now_ms();
@@ -139,9 +139,8 @@ impl Retention {
         Ok(count_below(&self.store, topic, &low_watermark))
     }
 
-    /// Whether this store was restored from a backup. Retention times may have been raised since the backup, so
-    /// archived topics do not expire until an operator confirms with `mqadmin archive adopt` that this store owns the
-    /// archive.
+    /// Whether this store was restored from a backup. Its retention times may then be outdated and too short. So
+    /// archived topics do not expire until an operator takes over the archive with `mqadmin archive adopt`.
     fn is_restored(&self) -> bool {
         // A restore leaves a marker file, which is removed once the journal has recorded the restore. So check the file
         // first, and then the journal: in that order, one of the two shows the restore.
@@ -161,8 +160,8 @@ impl Retention {
 
     /// Runs one round of expiry over the topics of a tier. Blocks on the disk or the archive.
     pub(crate) fn expire(&self, tier: Tier) {
-        // Skip the round if metadata cannot be written. Also skip it while a new master is still restoring or
-        // dispatching the end of its log: its queues lack messages, so the search for the cutoff would be unreliable.
+        // Skip the round if metadata cannot be written. Also skip it while a new master's queues lack messages, because
+        // it has yet to fetch the end of its log from a slave or to dispatch it. The search would be unreliable.
         if self.log.check_changes_allowed().is_err() || self.log.awaits_messages() {
             return;
         }

@@ -54,13 +54,11 @@ impl Retention {
             return Err(Refusal::no_topic(topic));
         }
         let (_, count) = self.remove(topic, before_ms, &Corrections::default())?;
-        // The archive keeps the messages below the watermark recoverable for a grace period. A purge must be final, so
-        // `record_purge` ends that period. If `purged_only_before_ms` is set, the period ends only for the messages
-        // before that time.
+        // Messages below the watermark can be recovered from the archive for a grace period. That is meant for expired
+        // messages, so `record_purge` ends it for the purged ones.
         //
-        // If this purge has raised the watermark, all messages below the watermark count as purged. If it has removed
-        // nothing, expiry may already have raised the watermark past `before_ms`. The messages between that time and
-        // the watermark have merely expired, and must stay recoverable.
+        // Normally those are all messages below the watermark. But if this purge has removed nothing, expiry may
+        // already have raised the watermark past `before_ms`. Then only the messages before that time count as purged.
         let purged_only_before_ms = if count == 0 { before_ms } else { None };
         let change = self.log.record_purge(topic, purged_only_before_ms)?;
         tracing::info!(topic, before_ms, count, "topic purged");

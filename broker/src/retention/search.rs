@@ -1,11 +1,11 @@
 //! Converts a retention cutoff time into a topic's low watermark, by searching the local log and the archive.
 //!
 //! With a correct clock, one binary search by store time in each queue would do. Two further searches keep a wrong
-//! clock from expiring messages early. Each can only lower the result:
+//! clock from expiring messages early. They can only move the watermark back:
 //!
 //! - If the clock was set back, the times are not sorted. With the times 1, 8, 2, 3, 9 and the cutoff 5, a binary
 //!   search can end at 9 and expire 8. `first_unexpired` looks for such a message.
-//! - If the log has corrections, `partition_point` repeats the search with the corrected times.
+//! - If the clock is known to have jumped, `partition_point` repeats the search with corrected times.
 
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
@@ -25,6 +25,9 @@ const STRIDE_DIVISOR: i64 = 8;
 impl Retention {
     /// The low watermark at the first message stored at or after `time_ms`. Its `first_offsets` is empty if it would
     /// hide nothing. `corrections` adjusts store times for known clock jumps.
+    ///
+    /// A watermark has one log offset for all queues. Phase 1 finds that offset, and phase 2 converts it to an offset
+    /// in each queue.
     pub(super) fn watermark_at(
         &self,
         topic: &str,
@@ -44,8 +47,8 @@ impl Retention {
         {
             return Ok(LowWatermark::default());
         }
-        // `below` becomes the watermark's log offset. It starts at the dispatch position. That position is read before
-        // the consume queues are searched, so they have every message below it.
+        // `below` becomes the watermark's log offset. It starts at the end of the dispatched log, and only falls. Read
+        // that end before searching the consume queues, so that the search sees every message below it.
         let dispatched = self.store.dispatcher().position();
         let mut below = dispatched.min(self.store.log().dispatch_limit()).get();
         // A message with a store time in this range must be kept, even if expired messages follow it. A store time in
@@ -65,8 +68,8 @@ impl Retention {
                 end = self
                     .positions
                     .first_offset_at_or_after(topic, id, time_ms)?;
-                let local = start.max(queue.min_offset())..end;
-                end = self.first_unexpired(topic, id, local, &unexpired)?;
+                let on_disk = start.max(queue.min_offset())..end;
+                end = self.first_unexpired(topic, id, on_disk, &unexpired)?;
                 if !corrections.is_empty() {
                     end = self.partition_point(topic, id, start..end, is_expired)?;
                 }
@@ -75,8 +78,8 @@ impl Retention {
             expired_ranges.push((id, start..end));
             below = first_kept.map_or(below, |kept| below.min(kept.physical_offset()));
         }
-        // `first_unexpired` has read only local messages. For the archive, stop at the first segment (covering the log
-        // offsets `from..to`) whose newest message has not expired.
+        // `first_unexpired` has read only local messages. In the archive, keep everything from the first segment whose
+        // newest message has not expired. A segment covers the log offsets `from..to`.
         if let Some(unexpired_segment) = segments
             .iter()
             .find(|segment| segment.to <= below && unexpired.contains(&segment.last_ms))
@@ -90,9 +93,8 @@ impl Retention {
         let have_deleted_messages_expired = log_begins_ms
             .is_some_and(|begins_ms| is_expired_at(log_start, begins_ms))
             && log_start <= below;
-        // Phase 2: convert `below` into each queue's first kept offset. That may keep some expired messages, since one
-        // log offset applies to all queues. List only the queues in which the watermark hides messages, here or on a
-        // slave.
+        // Phase 2: convert `below` into each queue's first kept offset. That may keep some expired messages. List only
+        // the queues in which the watermark hides messages, here or on a slave.
         let mut first_offsets = BTreeMap::new();
         for (id, offsets) in expired_ranges {
             let first = self.partition_point(topic, id, offsets.clone(), |message| {
@@ -139,19 +141,19 @@ impl Retention {
         Ok(offsets.end)
     }
 
-    /// Binary-searches for the offset after the last message for which `is_removed` holds. The last offset is probed
-    /// first, because `is_removed` normally holds for the whole range, unless a clock was set back.
+    /// Binary-searches for the offset after the last message for which `should_remove` holds. The last offset is probed
+    /// first, because `should_remove` normally holds for the whole range, unless a clock was set back.
     fn partition_point(
         &self,
         topic: &str,
         queue_id: i32,
         mut offsets: Range<i64>,
-        is_removed: impl Fn(&MessageView) -> bool,
+        should_remove: impl Fn(&MessageView) -> bool,
     ) -> Result<i64, Refusal> {
         let mut probe = offsets.end - 1;
         while !offsets.is_empty() {
             let message = self.message_from(topic, queue_id, probe)?;
-            if message.as_ref().is_some_and(&is_removed) {
+            if message.as_ref().is_some_and(&should_remove) {
                 offsets.start = probe + 1;
             } else {
                 offsets.end = probe;

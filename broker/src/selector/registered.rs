@@ -1,10 +1,10 @@
 //! The SQL filters that consumer groups register by heartbeat (`ConsumerFilterManager` of RocketMQ 4.9.8). They are
 //! saved in `consumerFilter.json`, and replicated through the journal.
 //!
-//! A filter's positions in the stored bits depend only on group and topic, not on the expression. For a message that
-//! was dispatched before the filter was registered, the bits are unset or belong to the group's previous filter, and a
-//! pull could wrongly skip the message. So pulls ignore the bits of messages stored up to the filter's
-//! `bits_valid_after_ms`.
+//! A filter that matches a message sets some of the message's stored bits. Which bits it sets depends only on group and
+//! topic, not on the expression. If a message was dispatched before the filter was registered, those bits are unset or
+//! were set by the group's previous filter, and a pull could wrongly skip the message. So pulls ignore the bits of
+//! messages stored up to the filter's `bits_valid_after_ms`.
 //!
 //! A filter that no consumer uses is *dead*. Its bits are still computed, so that a heartbeat can revive it. After a
 //! while, `save` removes it.
@@ -32,7 +32,7 @@ use super::pull_filter::selector_of;
 use super::sql::{Selector, compiled_bytes};
 use super::stored_bits::StoredBits;
 
-/// At startup, the filters that were in use are marked as having died this long ago.
+/// At startup, the filters that were in use are marked as having died this long ago, as in RocketMQ.
 const DEAD_BEFORE_START_MS: i64 = 30_000;
 /// Memory limit for all filters. It is needed because filters outlive their consumers, and are written out with each
 /// snapshot of the metadata. A filter beyond the limit still works, but without stored bits.
@@ -61,7 +61,7 @@ type Topics = HashMap<String, HashMap<String, Registered>>;
 #[derive(Debug)]
 pub struct RegisteredFilters {
     topics: RwLock<Topics, { rank::TABLE }>,
-    /// Group → the topics in which it may have a filter in use. Changed only while `topics` is locked.
+    /// Group → the topics on which its filter is alive, and possibly others. Changed only while `topics` is locked.
     in_use: Mutex<HashMap<String, HashSet<String>>>,
     bytes: ByteCount,
     bloom: Option<BloomParameters>,
@@ -241,6 +241,7 @@ impl RegisteredFilters {
         self.len() == 0
     }
 
+    /// Each filter as its group's name and a subscription, for a snapshot.
     pub(crate) fn subscriptions(&self) -> Vec<(String, SubscriptionData)> {
         let topics = self.topics.read();
         let all = topics
@@ -288,7 +289,7 @@ impl RegisteredFilters {
         let sql_subscriptions = subscriptions.clone().filter(|subscription| {
             !is_tag_type(Some(&subscription.expression_type)) && !subscription.sub_string.is_empty()
         });
-        // The usual case: the group has no filter, and none is registered.
+        // The usual case: the heartbeat names no SQL filter, and the group has none that is alive.
         if sql_subscriptions.clone().next().is_none() && !self.in_use.lock().contains_key(group) {
             return Vec::new();
         }
@@ -316,7 +317,7 @@ impl RegisteredFilters {
             .map(|subscription| &subscription.topic)
             .collect();
         let unsubscribed = in_use.extract_if(|topic| !subscribed.contains(topic));
-        mark_unused(&mut topics, group, unsubscribed, now_ms);
+        mark_all_dead(&mut topics, group, unsubscribed, now_ms);
         if !in_use.is_empty() {
             self.in_use.lock().insert(group.to_owned(), in_use);
         }
@@ -385,7 +386,7 @@ impl RegisteredFilters {
         }
         let mut topics = self.topics.write();
         let unsubscribed = self.in_use.lock().remove(group).unwrap_or_default();
-        mark_unused(&mut topics, group, unsubscribed.into_iter(), now_ms);
+        mark_all_dead(&mut topics, group, unsubscribed.into_iter(), now_ms);
     }
 
     /// Removes the filters that have been dead for `clean_after_ms`, and writes the file if its content has changed.
@@ -428,7 +429,7 @@ impl RegisteredFilters {
     }
 }
 
-fn mark_unused(
+fn mark_all_dead(
     topics: &mut Topics,
     group: &str,
     unsubscribed: impl Iterator<Item = String>,

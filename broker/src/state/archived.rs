@@ -33,7 +33,7 @@ pub(crate) struct ArchivedTopic {
     pub(crate) segments: Arc<Vec<Segment>>,
     /// The range of archived offsets of each queue. The low watermark may be above its start.
     pub(crate) queues: BTreeMap<i32, Range<i64>>,
-    /// Messages below this log offset are not uploaded any more.
+    /// The archiver has given up uploading the messages below this log offset.
     pub(crate) skipped_to: i64,
     /// How many messages are missing from the archive: they were damaged, or deleted from a full disk before their
     /// upload, or an operator has given up their missing segments.
@@ -51,8 +51,8 @@ pub(crate) struct ArchivedTopic {
 }
 
 impl ArchivedTopic {
-    /// Placeholder for a queue's first archived offset after journal records were lost. Readers use the low watermark
-    /// instead.
+    /// The start of a range in `queues` if the real start was lost with journal records. Readers then take the queue's
+    /// start from the low watermark.
     pub(crate) const UNKNOWN_START: i64 = -1;
 
     /// The log offset at which the next segment begins.
@@ -148,8 +148,8 @@ impl ArchivedTopic {
         }
     }
 
-    /// The edits that rebuild this entry from scratch. `max_queues`, the number of queues that fit into one journal
-    /// change, also bounds the segments per edit.
+    /// The edits that rebuild this entry from scratch. One journal change has room for `max_queues` queue offsets. A
+    /// segment is larger than an offset, so an edit gets half as many segments.
     fn edits(self, max_queues: usize) -> impl Iterator<Item = ArchiveEdit> {
         let parts = self.segments.chunks(max_queues.div_ceil(2));
         let added = Vec::from_iter(parts.map(|part| ArchiveEdit::Added(part.to_vec())));
@@ -212,7 +212,7 @@ impl ArchiveTable {
         self.is_empty() && self.owner().is_none()
     }
 
-    /// Grows with each change of an entry, until the tables are replaced.
+    /// Grows with each change of an entry. Values from before and after a `swap` are not comparable.
     pub(crate) fn revision(&self) -> u64 {
         self.0.read().revision
     }

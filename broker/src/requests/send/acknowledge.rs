@@ -94,8 +94,8 @@ impl PendingAcks {
         }
     }
 
-    /// Answers sends whose topics were just created, once the topics are on disk and registered with the name servers.
-    /// Other sends on the same connection do not wait for that.
+    /// Answers sends whose topics were just created. Waits briefly for the topics' registration with the name servers,
+    /// and then until they are on disk. Other sends on the same connection do not wait for that.
     async fn answer_when_registered(mut self, broker: Arc<Broker>) {
         broker.registration.wait_briefly(&broker.stopping).await;
         self.durability.needs_fsync = true;

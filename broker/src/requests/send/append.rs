@@ -1,5 +1,8 @@
 //! The main path of a send: plan, store, respond. A connection collects the sends that arrive in one read from its
 //! socket, so that they share one acquisition of the append lock and are answered together.
+//!
+//! A send that cannot be stored yet is *parked*: it waits in a task of its own. The connection's later sends to the
+//! same topic are parked behind it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,7 +50,7 @@ pub(crate) async fn append_collected(
     plan_all(&requests, quotas, &mut batch, &mut responder);
 
     let started = Instant::now();
-    // Have the messages dispatched to their consume queues once the answers are written.
+    // `answers_written` will dispatch the messages to their consume queues.
     collected.pending_dispatch.has_messages = true;
     let connection = responder.answers.connection();
     batch.store(connection, &mut session.timer, started).await;
@@ -56,13 +59,14 @@ pub(crate) async fn append_collected(
 
     batch.recycle();
     collected.requests = recycle_list(requests);
+    // Ends the latency stage in which the answers are built.
     session.timer.stage();
 }
 
 /// Handles two rare cases before a batch is planned. Their futures are boxed to keep the task of every connection
 /// small.
 ///
-/// - If earlier sends are parked but no longer blocked, waits for them, so that the new sends need not be parked too.
+/// - If parked sends are ready to be stored, waits for them, so that the new sends need not be parked too.
 /// - With `quickFailover`, if the store refuses appends, waits briefly for slaves, which may avoid a refusal.
 async fn wait_until_ready(broker: &Broker, pending_queues: &mut PendingQueues) {
     if !pending_queues.is_empty() {
@@ -126,9 +130,10 @@ fn plan_all<'b: 'q, 'q>(
     quotas.finish();
 }
 
-/// Avoids storing a dead letter twice. A consumer returns a failed message with a send-back request. If it believes
-/// that this request has failed, it sends a copy to the retry topic as an ordinary send, although the send-back may
-/// have created the dead letter already. If that dead letter exists, this function returns its location.
+/// Returns the location of the dead letter that `plan` would create, if it exists already.
+///
+/// A consumer returns a failed message with a send-back request. If that request seems to have failed, the consumer
+/// sends a copy to the retry topic. If the message has no attempts left, both could create a dead letter.
 #[cold]
 fn find_existing_dead_letter(
     broker: &Broker,

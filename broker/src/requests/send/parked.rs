@@ -53,6 +53,7 @@ pub(super) fn park(
             let window = broker.sends.dedup.wait_for_window(message.header.topic);
             broker.stopping.run_until_cancelled(window).await;
         }
+        // Wait for the connection's earlier requests for this topic.
         ticket.wait().await;
         let config = broker.config.to_arc();
         let durability = broker.log.required_wait(&config, Instant::now());

@@ -1,9 +1,9 @@
 //! Applies the rate limits of topics and accounts to the sends that arrive in one read from a socket.
 //!
-//! A producer may pipeline sends to a queue. If one is refused and later ones were accepted, its messages would be
-//! stored out of order. So a refusal marks the queue as "interrupted" for that producer. Sends that were pipelined
-//! behind the refused one (they carry `FLAG_FOLLOWS`) are then refused too, until the producer resends from the refused
-//! message (with `FLAG_RESUMES`).
+//! A producer may pipeline sends to a queue. If one were refused and later ones accepted, its messages would be stored
+//! out of order. So a refusal marks the queue as "interrupted" for that producer. Sends that were pipelined behind the
+//! refused one (they carry `FLAG_FOLLOWS`) are then refused too, until the producer resends from the refused message
+//! (with `FLAG_RESUMES`).
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};

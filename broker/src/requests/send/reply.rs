@@ -30,13 +30,13 @@ const NOT_STORED: &str = "0";
 pub(crate) fn reply(cx: &mut RequestContext<'_, '_>, mut command: Command) -> Result<(), Refusal> {
     let broker = cx.broker.clone();
     let peer = cx.connection().peer();
-    let admission = reserve_request_bytes(&broker, &command)?;
+    let memory_charge = reserve_request_bytes(&broker, &command)?;
     let responder = cx.answers.later(command.id());
     // The push may wait long for the requester. Copy the body, so that it does not keep the connection's whole read
     // buffer alive meanwhile.
     command.body = Bytes::copy_from_slice(&command.body);
     spawn(async move {
-        let _admission = admission;
+        let _memory_charge = memory_charge;
         // Capture the flush and replication requirements now, in case the broker's role changes before the reply is
         // stored.
         let durability = broker.log.capture_durability();

@@ -108,8 +108,8 @@ pub(crate) fn may_be_repeat(broker: &Broker, request: &Command) -> bool {
     users.is_some_and(|users| repeat_hash(request).is_some_and(|hash| users.was_changed_by(hash)))
 }
 
-/// A hash by which a repeated request is recognised. `None` for kinds of request that tools do not send to each member,
-/// or that cannot revoke a right.
+/// A hash by which a repeated request is recognised. Only the requests listed here need one: tools send them to each
+/// member, and they can revoke the sender's own rights.
 fn repeat_hash(request: &Command) -> Option<RequestHash> {
     if !matches!(
         request.code,
@@ -164,7 +164,6 @@ impl ClientChange<'_> {
     /// Changes this master's own users. A request with the hash of the last change is not applied again.
     fn apply_to_local_users(&self, answer: &mut Command) -> Result<PendingChange, Refusal> {
         let edit = self.prepare_edit()?;
-        // Repeats are expected only if the set has other members.
         let hash = repeat_hash(self.request).filter(|_| edit.allows_repeat);
         self.broker
             .replication
@@ -202,7 +201,7 @@ impl ClientChange<'_> {
                 ..self.prepare_edit()?
             };
             self.authorize_and_apply(&edit, users, answer)?;
-            // Record the hash before the change takes effect. From then on, access control may refuse a repeat, and
+            // Record the hash now. Once the change has taken effect, access control may refuse a repeat, and
             // `may_be_repeat` must recognise it.
             local_users.begin_change(hash);
             Ok(true)
@@ -217,6 +216,7 @@ impl ClientChange<'_> {
         Ok(Edit {
             control: access_control(self.broker)?,
             request: self.request,
+            // Repeats are expected only if the set has other members.
             allows_repeat: self.broker.replication.has_other_members(),
             broker_accounts: self.broker.replication.member_accounts(),
         })
@@ -273,7 +273,7 @@ impl ClientChange<'_> {
             );
             Refusal::unavailable(RefusalKind::NotMaster, why)
         };
-        let master = self
+        let master_addresses = self
             .broker
             .master
             .places()
@@ -291,7 +291,7 @@ impl ClientChange<'_> {
         let answer = self
             .broker
             .client
-            .call(&master.clients, envelope, MASTER_TIMEOUT)
+            .call(&master_addresses.clients, envelope, MASTER_TIMEOUT)
             .await;
         let answer = answer.map_err(|error| {
             if error.never_sent() {

@@ -70,10 +70,11 @@ impl Edit<'_> {
     fn create(&self, users: &mut Users, is_signed_by_admin: bool) -> Result<(), Refusal> {
         let user = self.parse_user()?;
         self.refuse_plain_account(&user.username)?;
-        // Detect a repeat: create the user in an empty table, and compare the result with the existing user.
-        let mut only_new_user = Users::default();
-        let already_exists = only_new_user.create(&user, is_signed_by_admin).is_ok()
-            && only_new_user.has_same_login(users, &user.username);
+        // Detect a repeat: create the user in an empty table, and compare its password, type and status with those of
+        // the existing user.
+        let mut trial_table = Users::default();
+        let already_exists = trial_table.create(&user, is_signed_by_admin).is_ok()
+            && trial_table.has_same_login(users, &user.username);
         if !(already_exists && self.allows_repeat) {
             users.create(&user, is_signed_by_admin)?;
         }

@@ -44,9 +44,9 @@ pub(super) fn list(broker: &Arc<Broker>, request: &Command) -> Handled {
     if with_passwords && !control.is_signed_by_admin(request) {
         return Err(UserError::from("only a Super user may copy users".to_owned()).into());
     }
-    // Refuse to reveal passwords while this broker lacks the current users. It may then still accept an initial
-    // password that has since been changed. Someone who knows only that old password could otherwise learn the password
-    // with which brokers sign their requests.
+    // A broker that lacks the current users may still accept a password from its configuration that has since been
+    // changed. So it reveals no passwords: someone who knows only the old one could learn the password with which
+    // brokers sign their requests.
     if with_passwords && let Some(reason) = broker.replication.missing_users_problem() {
         return Err(UserError::from(reason).into());
     }
