@@ -85,7 +85,7 @@ pub struct Membership {
     pub has_users_of_catalog: bool,
 }
 
-/// The key `remotingAccessAddr`.
+/// The value of `remotingAccessAddr`.
 pub fn access_address(config: &BrokerConfig) -> Option<String> {
     Some(config.server.access_address.as_ref()?.as_str().to_owned())
 }

@@ -61,8 +61,8 @@ impl LocalBrokers {
 fn register_redirects(running: &Running) -> Vec<Arc<LocalServer>> {
     let (broker, listening) = (&running.broker, running.local_addr());
     let (identity, config) = (broker.identity.clone(), broker.config.clone());
-    // Access rules may grant extra rights to loopback. So with access control, redirected connections use the broker's
-    // advertised IP if they can.
+    // Access rules may grant extra rights to loopback. So with access control, redirected connections dial the broker's
+    // advertised IP if this machine has it.
     let acl_ip = broker
         .access
         .is_some()

@@ -98,7 +98,8 @@ fn first_offset_to_request(
     compare_len: i64,
 ) -> Result<i64, LogMismatch> {
     // Avoid offset 0, because a RocketMQ master would then send only its last file. To copy a log from its very start,
-    // the slave requests offset 1 and writes the first byte itself, which is 0 in every log.
+    // the slave requests offset 1 and writes the first byte itself. That is the high byte of a record's length, and
+    // always 0.
     let lowest = local.first.max(master.first).max(1);
     if local.end == 0 {
         return Ok(if master.end > 0 {

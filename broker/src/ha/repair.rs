@@ -75,6 +75,7 @@ impl Replication {
     /// Returns a message for the operator if damage remains.
     async fn repair_round(&self) -> Result<Option<String>, StoreError> {
         let damage = self.store.log_store().damage();
+        // Forget the damage in log files that have been deleted.
         damage.remove(&(0..self.store.log().min_offset().get()));
         if damage.has_reports() {
             let store = self.store.clone();

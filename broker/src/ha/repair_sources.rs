@@ -89,8 +89,8 @@ async fn elected_members(config: &BrokerConfig, peers: &dyn Peers) -> Option<Vec
     answers.into_iter().find_map(Result::ok)
 }
 
-/// For a set with configured roles: the addresses in the routes, or `None` if the routes are incomplete. For a slave
-/// they must list its master, and for a master all slaves that were in sync.
+/// For a set with configured roles: the addresses in the routes, or `None` if the routes are incomplete. A slave's
+/// routes are complete if they list its master, and a master's if they list all slaves that were in sync.
 fn configured_members(
     config: &BrokerConfig,
     store: &Store,

@@ -93,7 +93,8 @@ impl Replication {
         log_store.note_intact()?;
         let mut members = self.slaves.in_sync_members();
         members.sort_by_key(|member| member.broker_id);
-        // A master without slaves acknowledges nothing, so the last saved set still has all acknowledged messages.
+        // A `SYNC_MASTER` without slaves acknowledges nothing, so the last saved set still has all acknowledged
+        // messages.
         if members.is_empty()
             || log_store
                 .epochs()
@@ -139,6 +140,7 @@ impl Replication {
             self.copy_back(slave_log, stream).await?;
         }
         let store = self.store.clone();
+        // Marking the log as intact ends the restore.
         blocking(move || store.log_store().note_intact()).await?;
         // Drop any offer that arrived during the copy. That closes its connection, and the slave reconnects.
         offers.best.lock().take();

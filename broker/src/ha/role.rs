@@ -24,8 +24,8 @@
 //! involves the name servers:
 //!
 //! * The old master needs the acknowledgements of all in-sync brokers, and the new master was one of them.
-//! * A slave does not become master before the lease that it has granted ends, and a master refuses messages when one
-//!   of its leases is about to expire.
+//! * A slave does not become master before the lease that it has granted ends, and a master refuses messages when a
+//!   slave's lease is about to expire.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -36,7 +36,7 @@ use minimq_store::Beginning;
 use super::master::MasterAddresses;
 use super::role_files::AssignedRole;
 
-/// A master that has stepped down asks not to be elected for this long, or until another broker is elected.
+/// A master that has stepped down asks not to be elected for this long. A new election ends that time early.
 const REELECTION_BACKOFF: Duration = Duration::from_secs(2);
 
 /// The master and the in-sync set, as the name servers have committed them through Raft.
@@ -73,7 +73,7 @@ pub(crate) enum Event {
     /// A name server has sent the committed state. The caller must first persist the epoch that `unsaved_epoch`
     /// returns.
     Committed(CommittedSetState),
-    /// The master of this epoch is to hand over, because a name server asks for it or because the master stops.
+    /// The master of this epoch is to hand over, because a name server asks for it or because it is shutting down.
     StepDown {
         epoch: i64,
     },
@@ -85,7 +85,7 @@ pub(crate) enum Event {
         id: i64,
         master: MasterAddresses,
     },
-    /// A slave with a configured role wants to catch up and take over.
+    /// A slave with a configured role wants to catch up and take over. `time` is the length of the pause.
     Pause {
         time: Duration,
         successor_address: String,
@@ -113,7 +113,7 @@ pub(super) enum Action {
     /// Wait briefly until the slaves have the end of the log; then [`Event::Drained`].
     Drain,
     Save(AssignedRole),
-    /// Become a slave without a master. The slaves are released from their leases.
+    /// Become a slave without a master. This broker's former slaves are released from their leases.
     Demote,
     /// Copy this master, and register with this `brokerId`.
     Follow {
@@ -252,6 +252,8 @@ impl RoleMachine {
         (self.should_apply(committed) && committed.epoch > self.term).then_some(committed.epoch)
     }
 
+    /// If `committed` replaces this master, returns an event that demotes it. Unlike `Event::Committed`, that event may
+    /// be passed to `step` before the epoch is saved.
     pub(super) fn demotion_event(&self, committed: &CommittedSetState) -> Option<Event> {
         let epoch = self
             .unsaved_epoch(committed)
@@ -280,8 +282,8 @@ impl RoleMachine {
         // The state only goes forward, but name servers may answer with an older one.
         let is_newer =
             (committed.epoch, committed.version) > (self.committed.epoch, self.committed.version);
-        // A broker that has restarted or stepped down since its election does not resume that epoch. Its heartbeats
-        // then carry no epoch, so the name servers hold a new election.
+        // A broker that has restarted or stepped down since its election does not resume that epoch. Its reports then
+        // carry no epoch, so the name servers hold a new election.
         let is_epoch_used = self.elects_this_broker(committed)
             && committed.epoch != self.term
             && committed.epoch <= self.newest_epoch;
@@ -377,13 +379,14 @@ impl RoleMachine {
     /// Whether this broker must decline its election, because the name servers may not know that it has lost messages.
     ///
     /// A power cut can destroy messages that this broker has acknowledged (`is_intact` is false). The name servers may
-    /// then elect it because of a heartbeat from before the power cut, although another broker still has those
-    /// messages. If they knew of the loss, they would elect this broker only as a last resort, and make it the sole
-    /// member of the in-sync set. So a larger in-sync set shows that they did not know.
+    /// then elect it because of a report from before the power cut, although another broker still has those messages.
+    ///
+    /// If they knew of the loss, they would elect this broker only as a last resort, and make it the sole member of the
+    /// in-sync set. So it always declines if that set is larger. As the sole member it still declines once, because the
+    /// election may have been decided before the loss, and only committed later.
     fn is_elected_on_stale_heartbeat(&self, committed: &CommittedSetState) -> bool {
-        // The first election of this broker after a start is suspect whatever its in-sync set: it may have been decided
-        // before the loss, and only committed later. Epoch 1 is exempt, because nothing was acknowledged before it. So
-        // is a generation that began since the start, because an operator has then accepted a loss.
+        // A sole member need not decline epoch 1, because nothing was acknowledged before it. Nor need it decline if
+        // the epoch's number has jumped to a new generation, which shows that an operator has accepted a loss.
         let known_epoch = self.committed.epoch;
         let is_forced = known_epoch > 0 && generation(committed.epoch) > generation(known_epoch);
         let may_predate_loss = !self.has_declined_for_loss && committed.epoch > 1 && !is_forced;

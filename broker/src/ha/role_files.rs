@@ -63,7 +63,7 @@ pub(crate) struct AssignedRole {
     pub(crate) id: i64,
     /// On a slave: the master's addresses, until name servers report others.
     pub(crate) master: Option<MasterAddresses>,
-    /// On a master: the old master, if it has not been notified yet.
+    /// On a master: the old master, if it has yet to learn that it was replaced.
     pub(crate) replaced: Option<ReplacedMaster>,
 }
 
@@ -180,10 +180,10 @@ pub(crate) struct RoleFiles {
 }
 
 impl RoleFiles {
-    /// Loads the assigned role, if any. If the name servers elect the master, the role file is deleted instead.
+    /// Loads the assigned role, if any. The role file is deleted if the name servers elect the master, or if `config`
+    /// already has that role.
     ///
-    /// Call this before the assigned role is applied to `config`. The file is deleted if it matches the role in
-    /// `config`, so a later call would delete a file that is still needed.
+    /// So call this before the assigned role is applied to `config`, or it deletes a file that is still needed.
     ///
     /// # Errors
     /// When the file is unreadable or invalid, or the store belongs to another set.
@@ -240,7 +240,7 @@ impl RoleFiles {
         Ok(files)
     }
 
-    /// Whether quick failover applies to this broker as master. If so, it has a short lease, and may be replaced as
+    /// Whether quick failover applies to this broker as master. Such a master gets short leases, and may be replaced as
     /// soon as it is suspected of failing.
     ///
     /// That is safe only for a `SYNC_MASTER` with `minInSyncReplicas` above 1. Wrongly replacing an `ASYNC_MASTER`
@@ -281,10 +281,8 @@ impl RoleFiles {
         current: &mut Option<AssignedRole>,
         mut assigned: AssignedRole,
     ) -> Result<(), RoleError> {
-        // If the configuration says `SYNC_MASTER` or `ASYNC_MASTER`, a master gets that role instead of the assigned
-        // one.
         if assigned.role != BrokerRole::Slave {
-            assigned.role = self.master_role_or(Some(assigned.role));
+            assigned.role = self.configured_master_role_or(Some(assigned.role));
         }
         if self.needs_role_file(&assigned) {
             atomic_file::write_with_backup(&self.role_path, assigned.to_text().as_bytes())?;
@@ -295,6 +293,7 @@ impl RoleFiles {
         Ok(())
     }
 
+    /// The master to follow at startup: the one in the assigned role, or else the one at `haMasterAddress`.
     pub(crate) fn master(&self, configured: Option<String>) -> Master {
         let assigned_master = self.assigned().and_then(|assigned| assigned.master);
         assigned_master.map_or_else(|| Master::new(configured), Master::with_addresses)
@@ -353,16 +352,17 @@ impl RoleFiles {
             .assigned()
             .map(|assigned| assigned.role)
             .filter(|role| *role != BrokerRole::Slave);
-        self.master_role_or(assigned.or(self.last_master.lock().role))
+        self.configured_master_role_or(assigned.or(self.last_master.lock().role))
     }
 
-    fn master_role_or(&self, fallback: Option<BrokerRole>) -> BrokerRole {
+    fn configured_master_role_or(&self, fallback: Option<BrokerRole>) -> BrokerRole {
         let candidates = [Some(self.configured.0), fallback];
         let mut candidates = candidates.into_iter().flatten();
         let master = candidates.find(|role| *role != BrokerRole::Slave);
         master.unwrap_or(BrokerRole::AsyncMaster)
     }
 
+    /// Whether the name servers may elect this broker. A configured `brokerRole=SLAVE` forbids that.
     pub(super) fn is_electable(&self) -> bool {
         self.configured.0 != BrokerRole::Slave
     }

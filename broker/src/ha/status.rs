@@ -68,7 +68,7 @@ impl Progress {
 }
 
 impl Replication {
-    /// Describes the lag if this slave is too far behind its reachable master to replace it.
+    /// Describes the lag if this slave is too far behind to replace its master. `None` while the master is unreachable.
     pub(crate) fn lag_problem(&self) -> Option<String> {
         let config = self.config.get();
         let state = *self.master.progress.0.lock();

@@ -9,8 +9,9 @@
 //!
 //! * The log may have messages of a topic that the tables lack. `add_missing_topics` gives that topic default settings.
 //! * A consumer offset may lie beyond the end of its queue. `lower_offsets_beyond_ends` sets it back.
-//! * A delay or transaction offset may say that a message was delivered, although the log lacks that delivery. So these
-//!   offsets are applied only once the log has reached the master's end.
+//! * The master's progress through its delayed and half messages (its *delay and transaction offsets*) may count a
+//!   message as delivered, although this slave's log lacks the delivery. So these offsets are applied only once this
+//!   log has reached the end of the master's.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -78,13 +79,12 @@ impl Replication {
                 _ => {}
             }
             failed = copied.is_err();
-            // Wait for the next round. It starts early after a failure, when a new topic has messages, or when this
-            // slave's log reaches `unreached_end`. That is the master's end, for which the delay and transaction
-            // offsets wait.
+            // If the delay and transaction offsets were skipped, this is the log offset from which they can be applied.
             let unreached_end = copied.ok().flatten();
-            // A message of a new topic cannot be consumed here before the topic is copied.
             let topic_count = self.store.queues().topic_count();
             let started = Instant::now();
+            // The next round starts early after a failure, once the skipped offsets can be applied, or when a new topic
+            // has messages. Those cannot be consumed here before the topic is copied.
             loop {
                 tokio::time::sleep(POLL_INTERVAL).await;
                 let has_new_topic = self.store.queues().topic_count() > topic_count;
@@ -128,7 +128,7 @@ impl Replication {
         }
     }
 
-    /// Prepares tables that did not come from the log for use on a master. They may be older or newer than the log.
+    /// Makes polled or imported tables agree with the log before this broker becomes master.
     pub(super) fn complete_copied_tables(&self) {
         if *self.master.has_journal.borrow() == Some(false) {
             self.add_missing_topics();
@@ -139,9 +139,9 @@ impl Replication {
     /// Lowers consumer offsets that lie beyond the ends of their queues. Their groups would otherwise skip the next
     /// messages.
     pub(super) fn lower_offsets_beyond_ends(&self) {
-        // The new offset depends on where the old one came from. Polled offsets may simply be ahead of the replicated
-        // log, so they go to the queue's end. An offset from the journal cannot be ahead of the log, so its queue must
-        // have restarted its numbering. It goes to the queue's first message.
+        // A polled offset may simply be ahead of the replicated log, so it goes to the queue's end. An offset from the
+        // journal cannot be ahead of the log. Its queue must have restarted at 0, as earlier releases did once all its
+        // messages were deleted. So that offset goes to the queue's first message.
         let numbering_restarted = self.log.journal.is_source_of_tables();
         let log_store = self.store.log_store();
         let reader = self.store.reader();
@@ -214,8 +214,8 @@ impl Replication {
         Ok(unreached_end)
     }
 
-    /// Applies the topics and the groups at once; the first two results say whether that worked. The consumer offsets
-    /// and delay offsets are returned raw, so that the caller can first wait for the log.
+    /// Fetches all four tables, but applies only the topics and the groups. The consumer offsets and delay offsets are
+    /// returned raw, so that the caller can first wait for the log.
     async fn fetch_tables(
         self: &Arc<Self>,
         master: &str,
@@ -295,8 +295,8 @@ impl Replication {
     }
 
     async fn copy_topics(self: &Arc<Self>, master: &str) -> Result<(), TableError> {
-        // Take the log's end before fetching the table. If the table lacks a topic, that topic's old messages lie
-        // before this offset. A later message may belong to a new topic of the same name, whose queues must stay.
+        // Take the log's end before fetching the table, so that all messages of a deleted topic lie before `end`. A
+        // later message may belong to a new topic of the same name, whose queues must stay.
         let end = self.store.log().max_offset().get();
         let answer = self.fetch_table(master, MasterTable::Topics).await?;
         let (version, topics) = TopicConfig::read(&answer)?;

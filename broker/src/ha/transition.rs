@@ -1,6 +1,6 @@
 //! Changes a running broker between master and slave, by executing the actions of the role state machine. Nothing else
-//! changes the role: only this file closes the store to writes for a slave, and sets `brokerRole` and `brokerId` in the
-//! running configuration.
+//! changes the role: only this file makes the store refuse writes because of the role, and sets `brokerRole` and
+//! `brokerId` in the running configuration.
 //!
 //! The usual sequences of actions are:
 //!
@@ -37,9 +37,9 @@ use super::role_files::RoleFiles;
 use super::{Replication, blocking};
 
 const PREDECESSOR_TIMEOUT: Duration = Duration::from_secs(1);
-/// The default of `haMaxTimeSlaveNotCatchup` in an elected set with no `brokerRole` configured. A lost slave has to
-/// leave the in-sync set before the waiting sends time out. Their timeout is 3 s, at the broker and in RocketMQ's
-/// clients.
+/// The default of `haMaxTimeSlaveNotCatchup` in an elected set with no `brokerRole` configured. Such a master accepts
+/// sends even without a slave, so a lost slave should leave the in-sync set before the sends that wait for it time out.
+/// They do so after 3 s, at the broker and in RocketMQ's clients.
 const MAX_LAG_WITHOUT_ROLE_MS: u64 = 2000;
 /// The defaults with `quickFailover`.
 const QUICK_MAX_LAG_MS: u64 = 1500;
@@ -57,11 +57,13 @@ pub(crate) struct Role {
     /// The machines of the cluster, if this broker runs in `minimq node`. Unset in a standalone `mqbroker`.
     deployment: std::sync::OnceLock<Deployment>,
     transition_lock: tokio::sync::Mutex<()>,
+    /// Held while an operator's command promotes this broker.
     pub(super) promotion_lock: tokio::sync::Mutex<()>,
     /// Events posted by tasks that must not wait for a change of role.
     inbox: Mutex<VecDeque<Event>>,
     /// Signals a new event in `inbox`, or a changed deadline of the state machine.
     wakeup: Notify,
+    /// Makes this broker report to the name servers at once.
     pub(super) heartbeat_now: Notify,
     /// Whether this broker is master, or knows under which `brokerId` it is a slave.
     is_known: watch::Sender<bool>,
@@ -85,8 +87,7 @@ impl Role {
     }
 
     pub(crate) fn derive_defaults(config: &Config<BrokerConfig>, quick_failover: bool) {
-        // Shorten the allowed lag with quick failover, and in an elected set without a configured `brokerRole`
-        // (`WhenAlone::Succeeds`: its master accepts sends even without a slave).
+        // `WhenAlone::Succeeds` identifies an elected set with no `brokerRole` configured.
         if !config.is_given("haMaxTimeSlaveNotCatchup")
             && (quick_failover || WhenAlone::of(config) == WhenAlone::Succeeds)
         {
@@ -436,8 +437,8 @@ impl Replication {
         self.log.expiry_clock.on_promotion();
         self.log.standby.on_become_master();
         apply_role(&self.config, role, 0);
-        // Only after a clean handover by an operator's command may this master serve without first catching up with the
-        // catalog.
+        // A new master must catch up with the catalog before it serves, unless an operator has promoted it and it has
+        // the old master's whole log.
         self.log
             .catch_up
             .on_become_master(is_clean && !self.role.uses_elections());
@@ -468,7 +469,7 @@ impl Replication {
             self.role.files.save_set_name(&self.identity.name);
         }
         self.log.journal.catch_up()?;
-        // The old master wrote no journal, so the tables must be reconciled with the log.
+        // If the old master wrote no journal, the tables were polled from it, and may not agree with the log.
         if !self.log.journal.is_source_of_tables()
             && self.log.end() > 0
             && !self.master.writes_journal()
@@ -526,6 +527,7 @@ impl Replication {
         self.waiting.forget_timers();
         let is_empty = self.log.end() == 0;
         let exports = &self.log.journal.log().exports;
+        // An export is foreign if its checksum shows that this broker did not write it.
         let has_offsets_from_file =
             is_empty || has_external_tables && exports.is_foreign(OFFSETS).unwrap_or(true);
         self.log
@@ -551,6 +553,7 @@ impl Replication {
         self.metadata
             .lacks_system_items
             .store(true, Ordering::Release);
+        // Wake the delivery of delayed messages.
         self.delay.arrived();
         Ok(())
     }
@@ -572,8 +575,8 @@ impl Replication {
         }
     }
 
-    /// Before a broker stops: an elected master that has a successor hands over, and clients with an old route are
-    /// served until they have the new one.
+    /// The first step of a shutdown, which an internal restart skips. An elected master that has a successor hands
+    /// over, and clients with an old route are served until they have the new one.
     pub(crate) async fn drain_clients(self: &Arc<Self>) {
         self.role.is_stopping.store(true, Ordering::Relaxed);
         let epoch = self.role.epoch();
@@ -590,7 +593,8 @@ impl Replication {
             .await;
     }
 
-    /// Before an elected broker stops: a master hands over, and the name servers learn that it leaves.
+    /// A later step of every shutdown. An elected master that still leads hands over, and the name servers learn that
+    /// this broker leaves.
     pub(crate) async fn leave_set(self: &Arc<Self>) {
         let (uses_elections, epoch, phase) = {
             let machine = self.role.machine.lock();

@@ -63,7 +63,7 @@ fn age_ms(broker: &Broker, measurement: &Measurement<'_>, deadline: Instant) -> 
         // At least 1, since 0 is reserved for "no message".
         Some(broker.clock.now_ms().saturating_sub(stored_ms).max(1))
     }));
-    // An age of 0 means that no message is unconsumed. That is certain only if every queue could be read.
+    // An age of 0 means that the group has consumed everything. That is certain only if every queue could be read.
     let oldest = ages.iter().flatten().copied().max();
     oldest.filter(|age| *age > 0 || !ages.contains(&None))
 }

@@ -24,7 +24,7 @@ pub(crate) fn topics_of(broker: &Broker, group: &str) -> BTreeSet<String> {
     topics
 }
 
-/// Whether the group is online but broadcasts, or no longer subscribes to `topic`. A retry topic with unfinished
+/// Whether the group is online, and either broadcasts or no longer subscribes to `topic`. A retry topic with unfinished
 /// messages still counts as subscribed, since receiving consumers need not name it.
 pub(crate) fn has_unsubscribed(broker: &Broker, group: &str, topic: &str) -> bool {
     broker.clients.commits_in(group, topic) == Some(false)

@@ -4,7 +4,7 @@
 //! `catalog` module then calls `advance` to move it on:
 //!
 //! - to `Current`, once it has caught up or the cluster turns out to have no catalog;
-//! - to `Stale`, if it stops waiting before it has caught up, and serves from its copy;
+//! - to `Stale`, if it begins to serve from its copy before it has caught up;
 //! - to `AdminsOnly`, if there is a catalog that its set has not joined.
 //!
 //! Other services read the phase to decide whether to serve clients, and whether filters and retention may drop
@@ -27,8 +27,8 @@ use super::Log;
 pub(crate) enum Phase {
     /// Requests wait until the broker has caught up.
     Waiting,
-    /// The broker serves clients, but drops no messages by a filter or a topic's retention time. Its wait for the
-    /// catalog has timed out, or it has yet to verify its copy of the catalog.
+    /// The broker serves clients, but drops no messages by a filter or a topic's retention time. Either it has given
+    /// up waiting for the catalog, or it serves early after a failover (see `waits_after_failover`).
     Stale,
     /// The broker has caught up, or knows of no catalog.
     Current,
@@ -56,7 +56,7 @@ pub(crate) struct CatalogCatchUp {
     /// `serves` and `is_current` cache the phase, so that the message paths need no lock.
     serves: AtomicBool,
     is_current: AtomicBool,
-    /// A name server has said that the cluster has a catalog.
+    /// A name server has announced that the cluster has a catalog.
     is_announced: AtomicBool,
     has_name_server_answer: AtomicBool,
     /// This master had caught up as a slave.
@@ -118,7 +118,7 @@ impl CatalogCatchUp {
     }
 
     /// Whether this master is in `Phase::Waiting` after a failover, having been caught up as a slave. It may then serve
-    /// once the leader of the name servers confirms that its copy lacks no change. A restarted broker must read the
+    /// once the leader of the name servers confirms that the local copy is up to date. A restarted broker must read the
     /// whole catalog first, because its tables may have been edited by hand.
     pub(crate) fn waits_after_failover(&self) -> bool {
         self.state().phase == Phase::Waiting && self.was_current_slave.load(Ordering::Acquire)
@@ -138,11 +138,10 @@ impl CatalogCatchUp {
         Placement::of(topic) == Placement::NONE && self.has_catalog()
     }
 
-    /// Records whether a name server has a catalog. A broker that was already serving when the catalog appeared keeps
-    /// serving.
+    /// Records whether a name server has a catalog. A broker that learns of the catalog from the first answer after its
+    /// start makes requests wait. One that learns of it later keeps serving.
     pub(crate) fn on_name_server_answer(&self, has_catalog: bool) {
         let is_first_answer = !self.has_name_server_answer.swap(true, Ordering::AcqRel);
-        // Requests wait only if the broker learns of the catalog at startup, from the first answer of a name server.
         if has_catalog
             && !self.is_announced.swap(true, Ordering::AcqRel)
             && self.catalog_copy.version().is_none()
@@ -156,7 +155,8 @@ impl CatalogCatchUp {
         self.is_announced.store(false, Ordering::Release);
     }
 
-    /// After a planned handover the new master need not wait, since it has the old master's whole log.
+    /// Makes requests wait for the catalog, with two exceptions. After a planned handover, the new master has the old
+    /// master's whole log. And a broker that is `Current` without a local copy knows of no catalog.
     pub(crate) fn on_become_master(&self, is_handover: bool) {
         self.was_current_slave
             .store(self.is_current(), Ordering::Release);

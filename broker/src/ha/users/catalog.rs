@@ -4,9 +4,6 @@
 //! The file records the catalog revision from which it was written, and a digest that reveals later edits by hand
 //! (`are_edited`). Applying the catalog reverts such edits, except for changed passwords, which the broker submits to
 //! the catalog.
-//!
-//! The active users are replaced as a whole at each change. `applied_from_catalog` points to the last version that
-//! equalled the catalog's users. So comparing the two pointers shows whether the active users have changed since.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -17,6 +14,8 @@ use minimq_protocol::internal::catalog::content::Content;
 use super::ReplicatedUsers;
 
 impl ReplicatedUsers {
+    /// Whether the active users are still those that were last found equal to the catalog's. Each change puts the users
+    /// in a new `Arc`, so comparing pointers is enough.
     pub(crate) fn match_catalog(&self) -> bool {
         let active = Arc::downgrade(&self.active());
         self.state.lock().applied_from_catalog.ptr_eq(&active)
@@ -26,20 +25,21 @@ impl ReplicatedUsers {
     /// until the broker has submitted them to the catalog. Blocks on disk I/O.
     pub(crate) fn apply_catalog(&self, catalog: &Content) -> Result<(), String> {
         let mut state = self.state.lock();
+        // Load any edit of `users.json`.
         self.control.poll();
         let local_users = self.active();
         // The catalog revision that the local users came from. `None`, which sorts lowest, if they are not from this
         // catalog.
-        let local_revision = local_users.revision_in(&catalog.version.id);
+        let local_catalog_revision = local_users.revision_in(&catalog.version.id);
         if let Some(revision) =
-            local_revision.filter(|revision| *revision > catalog.version.revision)
+            local_catalog_revision.filter(|revision| *revision > catalog.version.revision)
         {
             return Err(format!(
                 "the users are of revision {revision}, which the name servers have lost: rebuild the catalog with \
                  `mqadmin cluster init`"
             ));
         }
-        let catalog_is_newer = local_revision < CatalogUsers::last_change(catalog);
+        let catalog_is_newer = local_catalog_revision < CatalogUsers::last_change(catalog);
         if !catalog_is_newer
             && state
                 .applied_from_catalog
@@ -54,12 +54,12 @@ impl ReplicatedUsers {
         users.take_edited_passwords(&local_users, catalog);
         let has_edited_passwords = users.are_edited();
         let is_file_invalid = self.control.trouble().is_some();
-        // If rewriting `users.json` could lose local changes, `quarantine` first saves a copy of the file.
         if catalog_is_newer
             || is_file_invalid
             || !local_users.has_same_users(&users)
             || local_users.are_edited() != has_edited_passwords
         {
+            // Save a copy of `users.json` first if it may have changes that the catalog never had.
             if self.may_have_local_changes(&local_users, &users, catalog)
                 && let Err(error) = self.files.quarantine(&users)
             {

@@ -2,15 +2,14 @@
 //!
 //! Admin tools may send the same request to a master and all its slaves, so one change can arrive several times. If the
 //! change has replaced the sender's own password, the repeats have an invalid signature, but should still succeed. A
-//! repeat of the last request is therefore recognised by its hash, in two steps:
+//! repeat of the last request is therefore recognised by its hash, in two places:
 //!
-//! 1. `was_changed_by` compares only the hash that `begin_change` has recorded. A match lets the request reach its
-//!    handler even if access control refuses it.
-//! 2. In the handler, `is_repeat` checks what `end_change` has recorded: the hash is the same, the change is recent,
-//!    and the users have not changed since. `change_local_users` then succeeds without applying the request again.
+//! 1. A request with that hash reaches its handler even if access control refuses it (`was_changed_by`).
+//! 2. The handler also requires that the change is recent, and that the users have not changed since (`is_repeat`). It
+//!    then succeeds without applying the request again.
 //!
-//! Callers pass `None` in place of the hash if tools do not send the request to each broker, or if it cannot revoke a
-//! right. Such a request never counts as a repeat.
+//! Only requests that tools send to each broker and that can revoke a right have a hash. For all others, callers pass
+//! `None`, and they never count as repeats.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -84,7 +83,8 @@ impl ReplicatedUsers {
 }
 
 impl Replication {
-    /// Whether this broker may have replicas, to which a tool would send the same change.
+    /// Whether this broker may have replicas, to which a tool would send the same change. A master with a configured
+    /// role knows that only from the slaves that have connected to it.
     pub(crate) fn has_other_members(&self) -> bool {
         self.config.get().is_slave() || self.role.uses_elections() || self.slaves.has_served()
     }
@@ -116,7 +116,8 @@ impl Replication {
             if stepped_down.is_cancelled() {
                 return Err(not_master());
             }
-            // The marker sets the topic table's version to its current value, and so changes nothing.
+            // The marker is a log record that changes nothing. A slave gets the new users before it gets the marker, so
+            // the change is durable once the marker is.
             writer.write([Change::TopicsVersion(self.topics.version())])?;
             Ok(durability.for_change_ending_at(writer.end()))
         });
@@ -141,6 +142,7 @@ impl Replication {
             return Err(Refusal::error(reason));
         }
         let _state = replicated.state.lock();
+        // Load any edit of `users.json`.
         replicated.control.poll();
         let before = replicated.active();
         if replicated.is_repeat(request) {

@@ -7,7 +7,7 @@
 //!
 //! - `has_users_to_lead` decides whether the broker's heartbeats offer it for election.
 //! - `admit_election_result` ignores an election that a blocked broker has won.
-//! - `promotion_blocker` refuses a promotion by an operator, without waiting for an election result.
+//! - `promotion_blocker` refuses a promotion by an operator. This check applies even before any election result.
 
 use std::sync::atomic::Ordering;
 

@@ -18,8 +18,8 @@ const QUARANTINE_PREFIX: &str = "users.json.kept-";
 /// `number`.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Revision {
-    /// The first revision is 1. Each later number is at least the end offset that the master's log had when it sent
-    /// these users. So revisions can be compared with log offsets: see `unconfirmed`.
+    /// The first revision is 1. Each later number is at least the end offset of the master's log when these users were
+    /// sent. So revisions can be compared with log offsets: see `unconfirmed`.
     pub(super) number: i64,
     pub(super) digest: String,
 }

@@ -51,6 +51,7 @@ pub(crate) struct ReplicatedUsers {
     files: UserFiles,
     /// Held while the users are changed or replaced, which waits for the disk.
     state: Mutex<State, { rank::TABLE }>,
+    /// The accounts with which the connected slaves have authenticated.
     slave_accounts: Mutex<Vec<Weak<SlaveAccount>>>,
     /// The [`RequestHash`] of the last change in the set.
     last_request: AtomicI64,

@@ -1,5 +1,5 @@
 //! The slave's side of replicating ACL users: receives the master's users on the replication connection, and stores
-//! them in `users.json` before the log that follows them is appended. Local edits of that file are reverted.
+//! them in `users.json` before it appends any later log data. Local edits of that file are reverted.
 //!
 //! The loop that reads the connection drives a `UserReceiver`:
 //!
@@ -178,9 +178,9 @@ impl<'b> UserReceiver<'b> {
         Ok(())
     }
 
-    /// Requests the users from a master of an earlier release, which does not replicate them. In a rolling upgrade,
-    /// this slave becomes master next, and its users then replace the old master's. Those would be lost if it had not
-    /// fetched them. Returns `None` if the master's address is unknown or it has no ACL 2.0.
+    /// Requests the users from a master of an earlier release, which does not replicate them. They would otherwise be
+    /// lost in a rolling upgrade, when this slave becomes master and sends its own users to the old master. Returns
+    /// `None` if the master's address is unknown or the master has no ACL 2.0.
     async fn fetch(&self) -> Result<Option<Users>, ReceiveError> {
         let Some(master_addresses) = self.ha.master.places() else {
             return Ok(None);
@@ -226,10 +226,12 @@ impl ReplicatedUsers {
         is_new_member: bool,
     ) -> Result<(), UserError> {
         let mut state = self.state.lock();
+        // Load any edit of `users.json`.
         self.control.poll();
         let local = self.active();
         let local_digest = local.digest();
-        // Users can also come from the catalog, whose revisions are unrelated to `number`.
+        // If the local users are an unedited copy from the same catalog as the master's, the catalog's revisions show
+        // which are newer. Those revisions are unrelated to `number`.
         let is_of_same_catalog = master_users
             .catalog_version()
             .is_some_and(|version| local.revision_in(&version.id).is_some() && !local.are_edited());
@@ -257,9 +259,9 @@ impl ReplicatedUsers {
                 .map_err(|error| format!("its own cannot be kept aside: {error}"))?;
         }
         replace_users(&self.control, master_users).inspect_err(|_| {
-            // The file could not be written, but the master's changes are active in memory. Record the active users as
-            // the preceding revision, so that the next attempt does not mistake them for local changes and quarantine
-            // them.
+            // The file could not be written, but changes and deletions of users are active in memory. Record the active
+            // users as the preceding revision, so that the next attempt does not mistake them for local changes and
+            // quarantine them.
             state.revision = Some(Revision {
                 number: number.saturating_sub(1),
                 digest: self.active().digest(),

@@ -46,9 +46,9 @@ impl ReplicatedUsers {
             None => 1,
             Some(last) if last.digest == digest => last.number,
             // The users have changed. They are not in the commit log, so truncating the log after a failover does not
-            // undo their change. So that a slave can detect this, the revision number is at least the log's end offset.
-            // For example, a slave that has revision 900 and truncates its log at 800 knows that its users stem from
-            // the discarded history.
+            // undo their change. The revision number therefore says where in the log the change belongs. For example, a
+            // slave that has revision 900 and truncates its log at 800 knows that its users stem from the discarded
+            // history.
             Some(last) => self.log.end().max(last.number.saturating_add(1)),
         };
         self.files
