@@ -8,8 +8,8 @@ use crate::base::Mutex;
 
 use super::Log;
 
-/// A standby that lags by more than this is reported as a problem. It reports each second, and a failover or a short
-/// break of the link delays it by less.
+/// A longer lag of the standby counts as a problem. The standby reports each second, and a failover or a short break of
+/// the link delays its reports by less than this.
 const MAX_LAG: Duration = Duration::from_secs(30);
 
 /// What this master knows about the standby's copy. Times are ms since 1970.

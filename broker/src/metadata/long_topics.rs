@@ -45,9 +45,9 @@ impl Metadata {
         })
     }
 
-    /// Raises the archive retention of a retry topic to that of `original_topic`, so that a retry does not expire
-    /// before its original would. Called for each retry, because the topics that a group consumes cannot always be
-    /// derived from its committed offsets.
+    /// Raises the recorded retention of a retry topic to that of `original_topic`, so that a retry does not expire
+    /// before its original would. A retry topic also inherits the retention of the topics in which its group has
+    /// offsets, but the group may have none in `original_topic`. So this is called for each retry.
     pub(crate) fn extend_retry_retention(
         &self,
         original_topic: &str,

@@ -24,9 +24,9 @@ const UNIT_SUBSCRIPTION: i32 = 2;
 /// The fields of a send request from which its topic is created if it does not exist.
 #[derive(Debug, Clone, Copy)]
 pub struct Wanted<'a> {
-    /// The topic.
+    /// The topic to create.
     pub topic: &'a str,
-    /// The topic whose settings the new one inherits, normally `TBW102`.
+    /// The template, whose settings the new topic inherits. Normally `TBW102`.
     pub default_topic: &'a str,
     /// The requested number of queues.
     pub queues: i32,

@@ -88,7 +88,7 @@ impl Registration {
         })
     }
 
-    /// Returns when all responsive name servers know all changes so far.
+    /// Returns when the reachable name servers know all changes so far.
     pub(crate) async fn wait_until_registered(&self) {
         let target = self.changes();
         self.registered
@@ -96,9 +96,8 @@ impl Registration {
             .await;
     }
 
-    /// Waits up to `REGISTRATION_WAIT` until the reachable name servers know all changes so far. A client that has
-    /// created a topic then finds it in its next route query, as with RocketMQ 4.9.8, which registers before it
-    /// answers.
+    /// Like `wait_until_registered`, but for at most `REGISTRATION_WAIT`. A client that has created a topic then finds
+    /// it in its next route query, as with RocketMQ 4.9.8, which registers before it answers.
     pub(crate) async fn wait_briefly(&self, stopping: &CancellationToken) {
         self.wait_with_timeout(REGISTRATION_WAIT, stopping).await;
     }

@@ -2,13 +2,9 @@
 //! settings. A reduction removes messages, so shortening `reserve.time` needs the right to delete the topic. Broker
 //! settings need an admin anyway.
 //!
-//! Lowering the configured retention alone leaves an archived topic's messages in place. The request must lower the
-//! recorded retention too. The request's handler calls these functions:
-//!
-//! - For a change of `reserve.time`: `retention_reduction_of` and `require_delete_right`. The handler then writes the
-//!   topic and its archive table entry itself, and ends with `log_and_reduce_retry_topics`.
-//! - For a change of broker settings: `reductions_by_settings`, then `update_with_reductions`. A caller that writes its
-//!   own batch of changes uses `archive_table_changes` instead of `update_with_reductions`.
+//! A topic keeps its messages for the longer of its configured and its recorded retention. To shorten the retention of
+//! an archived topic, a request must therefore lower both. It first computes its reductions, while the old values still
+//! apply, and then writes the new values.
 
 use minimq_common::acl::internal::{AccessLevel, Rights};
 use minimq_common::config::{Reading, Section};
@@ -73,7 +69,8 @@ impl Metadata {
         })
     }
 
-    /// The reduction, if any, that a change of `reserve.time` causes. `topic` already has the new attribute.
+    /// The reduction, if any, that a change of `reserve.time` causes. `topic` already has the new attribute. The caller
+    /// writes the topic and its recorded retention.
     pub(crate) fn retention_reduction_of(&self, topic: &FullTopic) -> Option<RetentionReduction> {
         let hours = self
             .log
@@ -97,9 +94,9 @@ impl Metadata {
                 .is_some_and(|entry| config.set(key, entry.value, Reading::RunTime).is_ok())
         };
         let sets_log_retention = apply_setting("fileReservedTime");
-        // `deadLetterReserveTime` can shorten the retention of dead letters only if it is positive and this broker is a
-        // master. It may do so even if the value is unchanged, because the archive table may still have a higher value
-        // from an earlier run or master.
+        // Only a master lowers the recorded retention of dead letters, and not for the value 0, which means "not set".
+        // A request that repeats the current value counts too, because the recorded retention may still be higher, from
+        // an earlier run or master.
         let sets_dlq_retention = apply_setting("deadLetterReserveTime")
             && config.archive.dead_letter_hours > 0
             && !config.is_slave();
@@ -108,9 +105,10 @@ impl Metadata {
         }
         let tables = self.log.tables();
         let reduction_of = |(topic, entry): (String, FullTopic)| {
+            // Skip system topics.
             self.check_name(&topic).ok()?;
-            // `deadLetterReserveTime` lowers even the recorded retention of dead-letter topics without their own
-            // `reserve.time`. `fileReservedTime` never lowers a recorded retention.
+            // `deadLetterReserveTime` overrides the recorded retention, so the configured one becomes the new value.
+            // `fileReservedTime` does not, so the longer of the two still applies.
             let hours = if sets_dlq_retention
                 && topic.starts_with(name::DLQ_PREFIX)
                 && topic_retention_hours(&entry).is_none()
@@ -140,7 +138,7 @@ impl Metadata {
     ) -> Result<(T, PendingChange), Refusal> {
         if !reductions
             .iter()
-            .any(|reduction| self.lowers_archive_retention(reduction))
+            .any(|reduction| self.lowers_recorded_retention(reduction))
         {
             return Ok((update()?, PendingChange::NONE));
         }
@@ -153,10 +151,11 @@ impl Metadata {
         Ok((updated, durability.for_change_ending_at(writer.end())))
     }
 
-    fn lowers_archive_retention(&self, reduction: &RetentionReduction) -> bool {
+    fn lowers_recorded_retention(&self, reduction: &RetentionReduction) -> bool {
         reduction.new_hours < self.log.tables().recorded_retention_hours(&reduction.topic)
     }
 
+    /// The changes that lower the recorded retention of the reduced topics.
     pub(crate) fn archive_table_changes(
         &self,
         config: &BrokerConfig,
@@ -164,7 +163,7 @@ impl Metadata {
     ) -> Vec<Change> {
         reductions
             .iter()
-            .filter(|reduction| self.lowers_archive_retention(reduction))
+            .filter(|reduction| self.lowers_recorded_retention(reduction))
             .filter_map(|reduction| {
                 self.archive_retention_change(config, &reduction.topic, reduction.new_hours)
             })

@@ -15,9 +15,9 @@ use crate::state::MAX_QUEUES;
 
 use super::{bool_label, is_system};
 
-/// How long one scrape may spend on finding out when messages were stored, which may read the disk. After that, the
-/// remaining groups are reported without the ages of their messages.
-const STORE_TIME_BUDGET: Duration = Duration::from_millis(300);
+/// How long one scrape may spend on lookups that can read the disk. After that, the remaining groups are reported
+/// without the ages of their messages, and with a lag of 0 in queues where they have no offset.
+const LOOKUP_BUDGET: Duration = Duration::from_millis(300);
 
 struct QueueProgress {
     queue_id: i32,
@@ -51,8 +51,8 @@ struct Progress {
     group: String,
     topic: String,
     queues: Vec<QueueProgress>,
-    /// The ages in ms of the oldest unconsumed and of the oldest unpulled message. `None` if `STORE_TIME_BUDGET` was
-    /// used up.
+    /// The ages in ms of the oldest unconsumed and of the oldest unpulled message. `None` if `LOOKUP_BUDGET` was used
+    /// up.
     ages_ms: Option<(i64, i64)>,
 }
 
@@ -74,9 +74,11 @@ impl Progress {
     }
 }
 
-/// The (topic, group) pairs to report. A pair is included if it has a live subscription, or is a retry topic in which
-/// messages wait. It is also included if the group has committed offsets in the topic, unless the group was deleted or
-/// no longer subscribes to the topic.
+/// The (topic, group) pairs to report. A group is reported with:
+///
+/// - the topics in which it has offsets, unless it was deleted or has dropped the topic
+/// - the topics to which its members subscribe
+/// - its retry topic, if messages wait there
 fn topic_group_pairs(broker: &Broker) -> BTreeSet<(String, String)> {
     let offsets = broker.offsets.to_wrapper().offset_table;
     let mut pairs: BTreeSet<(String, String)> = offsets
@@ -100,8 +102,7 @@ fn topic_group_pairs(broker: &Broker) -> BTreeSet<(String, String)> {
     pairs
 }
 
-/// The group's progress in each queue. If the group has no offset in a queue, the offset at which it would start is
-/// looked up. If `within_budget` is false, that lookup is skipped and the lag is reported as 0.
+/// In a queue where the group has no offset, its lag is measured from the offset at which it would start.
 fn progress_by_queue(
     broker: &Broker,
     topic: &str,
@@ -163,7 +164,7 @@ fn message_ages_ms(broker: &Broker, topic: &str, queues: &[QueueProgress]) -> (i
     )
 }
 
-fn losses(losses: &Losses, series: &mut Series<'_>) -> fmt::Result {
+fn write_losses(losses: &Losses, series: &mut Series<'_>) -> fmt::Result {
     series.one(
         "minimq_consumer_lost_messages",
         "Messages that were deleted or damaged before a group had consumed them",
@@ -182,18 +183,18 @@ fn losses(losses: &Losses, series: &mut Series<'_>) -> fmt::Result {
 }
 
 pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
-    // A slave that is replicating normally (it has no write problem) reports nothing. Its master reports the same lag,
-    // and dashboards that sum over all brokers would count it twice.
+    // A slave that copies its master's log reports nothing. The master reports the same lag, and dashboards that sum
+    // over all brokers would count it twice. A slave that cannot copy does report, since its master may be gone.
     if broker.config.get().is_slave() && broker.write_problem().is_none() {
         return Ok(());
     }
-    losses(&broker.positions.losses, series)?;
+    write_losses(&broker.positions.losses, series)?;
     let started = Instant::now();
     let all: Vec<Progress> = topic_group_pairs(broker)
         .into_iter()
         .filter_map(|(topic, group)| {
             let queue_count = broker.topics.get(&topic)?.read_queue_nums;
-            let within_budget = started.elapsed() < STORE_TIME_BUDGET;
+            let within_budget = started.elapsed() < LOOKUP_BUDGET;
             let queues = progress_by_queue(broker, &topic, &group, queue_count, within_budget);
             Some(Progress {
                 ages_ms: within_budget.then(|| message_ages_ms(broker, &topic, &queues)),

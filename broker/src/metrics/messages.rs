@@ -33,10 +33,9 @@ impl StoredRow {
 }
 
 pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
-    let topics = broker.stats.puts.all().into_iter();
-    // Retry and dead-letter topics are left out of the metrics of stored messages. Dead letters are counted by group
-    // below.
-    let stored: Vec<StoredRow> = topics
+    let stored_by_topic = broker.stats.puts.all().into_iter();
+    // Retry and dead-letter topics are left out here. Dead letters are counted by group below.
+    let stored: Vec<StoredRow> = stored_by_topic
         .filter(|(topic, _)| !is_retry_or_dlq_topic(topic))
         .flat_map(|(topic, puts)| {
             let to_row = |(message_type, sizes)| StoredRow {
@@ -72,8 +71,8 @@ pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Re
         "rocketmq_send_to_dlq_messages",
         "Messages that became dead letters",
     )?;
-    // Prometheus sees no increase if a series first appears with the value 1. So report 0 for every consuming group and
-    // its topic, to make the first dead letter visible.
+    // Prometheus sees no increase if a series first appears with the value 1. So start with 0 for every `topic@group`
+    // that has had deliveries, to make its first dead letter visible.
     let consuming = broker.stats.sums(Kind::GroupGetNums).into_iter();
     let mut dead_letter_counts: BTreeMap<_, _> = consuming
         .filter(|(key, _)| !is_retry_or_dlq_topic(key))
@@ -118,8 +117,8 @@ fn write_delivered(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
                 family.add(labels_of(&key), sum)?;
             }
         }
-        // The per-queue statistics count deliveries from the queues of the delay levels. As in RocketMQ 5.x, they are
-        // reported as consumed by a pseudo group.
+        // `delayed_stat` counts the delayed messages that have become due, for each delay level. As in RocketMQ 5.x,
+        // their sum is reported as consumed by a pseudo group.
         let delivered: u64 = broker
             .stats
             .sums(delayed_stat)

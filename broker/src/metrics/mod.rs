@@ -56,8 +56,8 @@ impl Monitored for Broker {
     }
 
     fn is_master(&self) -> bool {
-        // A master refuses changes when it has lost contact with electable slaves. One of those slaves may have been
-        // elected in its place, so this broker is then not reported as master.
+        // A master that has lost contact with its in-sync slaves refuses metadata changes. One of those slaves may have
+        // been elected in its place, so this broker is then not reported as master.
         !self.config.get().is_slave() && self.log.check_changes_allowed().is_ok()
     }
 
@@ -66,7 +66,7 @@ impl Monitored for Broker {
     }
 
     fn figures(&self, series: &mut Series<'_>) -> fmt::Result {
-        // The metrics on faults of this machine come first, so that they are reported even if the disk hangs.
+        // `sickness` reports faults of this machine, such as a hung disk, and needs no disk I/O itself.
         sickness::write_metrics(self, series)?;
         // The other collectors would block on the hung disk, and the whole scrape would fail.
         if self.replication.disk_hangs() {
@@ -75,6 +75,7 @@ impl Monitored for Broker {
         COLLECTORS
             .iter()
             .try_for_each(|collect| collect(self, series))?;
+        // Add the metrics of the proxy, if one runs in this process.
         self.proxy
             .get()
             .into_iter()

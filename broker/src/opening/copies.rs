@@ -3,8 +3,11 @@
 //!
 //! The store is reopened after each round of patches, so that recovery sees the repaired records.
 //!
-//! A range is "undecided" until it is repaired or given up. Consumers skip the messages of a range that was given up. A
-//! range in the state `LostEnd` is a damaged tail that recovery has truncated.
+//! A damaged range is *undecided* until it is repaired or given up. Consumers skip the messages of a range that was
+//! given up.
+//!
+//! If recovery finds damage at the end of the log, it truncates the log there, and lists the lost tail as a range in
+//! the state `LostEnd`.
 
 use std::cell::LazyCell;
 use std::ops::Range;
@@ -20,9 +23,9 @@ use crate::log::journal::GapCause;
 use super::{Opened, Opener};
 
 impl Opener<'_> {
-    /// After a crash, recovery cannot always tell an interrupted write at the log's end from damage to acknowledged
-    /// records. In that case, this function fetches the records from the doubtful offset to the end of the file, if
-    /// another member has them. It does not wait for absent members, because any killed process can leave such a tail.
+    /// After a crash, recovery cannot always tell whether the log has lost acknowledged records at its end. This
+    /// function then fetches any intact records that another member has after that end, within the same log file. It
+    /// does not wait for absent members, because any killed process can leave this doubt.
     pub(super) fn patch_for_suspect_tail(&self, store: &Store) -> Option<Patch> {
         let DoubtfulEnd { at, epoch } = DoubtfulEnd::of(store, self.store_config.role)?;
         let log = store.log();
@@ -49,8 +52,8 @@ impl Opener<'_> {
         loop {
             let gaps = opened.journal.gaps();
             let mut patches = self.patches_for_log(&opened)?;
-            let mut patched = opened.damaged_ranges().undecided();
-            patched.retain(|part| {
+            let mut ranges_to_patch = opened.damaged_ranges().undecided();
+            ranges_to_patch.retain(|part| {
                 patches
                     .iter()
                     .any(|patch| part.log_range().contains(&patch.at))
@@ -72,7 +75,7 @@ impl Opener<'_> {
             // it up.
             let mut still_damaged = opened.damaged_ranges().undecided();
             still_damaged.retain(|part| {
-                patched
+                ranges_to_patch
                     .iter()
                     .any(|before| before.log_range() == part.log_range())
             });
@@ -124,8 +127,8 @@ impl Opener<'_> {
     /// Fetches patches for the journal's gaps. A gap can lie outside the undecided ranges: in a part of the log that
     /// recovery did not scan, or in a range that was given up.
     ///
-    /// A record can also be intact, with only its consume queue entry wrong. The patch is then the local record itself,
-    /// because writing a patch makes the store rescan the log from that offset when it reopens.
+    /// A record can also be intact, with only its consume queue entry wrong. The patch is then the local record itself:
+    /// after any patch, the store rescans the log from that offset, and so rebuilds the entry.
     fn patches_for_journal(&self, opened: &Opened) -> Vec<Patch> {
         let mut members = LazyCell::new(|| self.repair_sources(&opened.store));
         let mut tail_sources = LazyCell::new(|| self.sources_for_lost_tail(&opened.store));
@@ -166,14 +169,14 @@ impl Opener<'_> {
         members
     }
 
-    /// Whether replication brings back the end of this broker's log, as it does after a power cut.
+    /// Whether replication brings back a lost tail. A slave copies it from its master, and some masters wait until they
+    /// have copied it from a slave.
     fn replication_restores_tail(&self) -> bool {
         self.store_config.role == StoreRole::Slave || self.config.waits_indefinitely_for_restore()
     }
 
-    /// If recovery has truncated a damaged tail that replication will restore, removes that tail from the list of
-    /// damaged ranges. Clears the log's `intact` flag instead, so that the broker set knows that this broker may lack
-    /// messages.
+    /// If replication will restore a lost tail, removes that tail from the damaged ranges. Clears the log's `intact`
+    /// flag instead, so that the broker set knows that this broker may lack messages.
     pub(super) fn leave_truncated_tail_to_replication(
         &self,
         opened: &Opened,

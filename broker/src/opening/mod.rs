@@ -1,12 +1,12 @@
 //! Opens the store at startup, and rebuilds the tables from the journal.
 //!
 //! Two kinds of damage can get in the way. With a gap in the journal, the tables may be wrong. A *damaged range* is any
-//! unreadable part of the log, and may hold only messages. For gaps, and for the damaged ranges of a replicated log,
-//! the first applicable step is taken:
+//! unreadable part of the log, whether it held journal records or messages. For gaps, and for the damaged ranges of a
+//! replicated log, the first applicable step is taken:
 //!
 //! 1. The damaged records are copied from another member of the set (`copies`).
-//! 2. The broker continues without these records if an operator has accepted their loss (`repair`), or if they are only
-//!    messages and no member has a copy.
+//! 2. The broker continues without them. Messages are given up if no member has a copy, but the loss of journal records
+//!    must be accepted by an operator (`repair`).
 //! 3. A broker that may become a slave starts, and waits for another member.
 //! 4. Startup fails.
 
@@ -80,8 +80,8 @@ impl Opener<'_> {
             for line in opened.salvage()? {
                 tracing::error!("{line}");
             }
-            // The journal records which messages are archived, and those records may be among the lost ones. So assume
-            // that the archive has all messages that have left the commit log.
+            // The lost records may have listed uploads to the archive. So that consumers do not skip those messages,
+            // assume that the archive has all messages that have left the commit log.
             unlisted::extend_archived_ranges(config, &opened.store, journal.tables());
         } else if may_become_slave && gap_from_later_release(&gaps).is_none() {
             // Start anyway: another member may supply the records later.
@@ -91,9 +91,8 @@ impl Opener<'_> {
             opened.close()?;
             return Err(refusal);
         }
-        // A log with epochs is replicated, so another member may yet repair it. From now on, let reads of damaged
-        // records wait for the repair. Until now they could not wait, because rebuilding the tables had to skip such
-        // records.
+        // A log with epochs is replicated, so another member may yet repair it. Make readers wait for that repair
+        // instead of skipping damaged records. This comes last, because rebuilding the tables has to skip them.
         if opened.store.log_store().epochs().is_some() {
             opened.damaged_ranges().let_readers_wait();
         }
@@ -137,13 +136,14 @@ impl Opener<'_> {
         let root = &config.store.store_path_root_dir;
         let stored_before = StoredBefore {
             newest_ms: store.dispatcher().store_timestamp(),
+            // A clean shutdown saves the SQL filters to their file after the last message.
             file_is_newer: store.log_store().report().clean,
         };
         let filters = RegisteredFilters::load(root, config, clock.now_ms(), stored_before)?;
         let log = StoreLog::new(store.clone(), clock.clone(), Exports::open(root)?, root)?;
         let journal = Journal::open(log, Tables::empty(filters.into()))?;
-        // A new store, or one from RocketMQ, has no journal. But if the JSON files are exports, this store once had a
-        // journal. If its snapshot may have been in log files that are now deleted, record a gap.
+        // Finding no journal is normal in a new store, or in one from RocketMQ. But if the JSON files are exports, this
+        // store once had a journal, and its snapshot may have been deleted with old log files.
         if !journal.is_source_of_tables() && journal.log().exports.are_all_exported()? {
             journal.record_gap_if_snapshot_deleted();
         }

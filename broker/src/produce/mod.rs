@@ -73,8 +73,8 @@ impl Sends {
         }
     }
 
-    /// Appends `messages`, the messages of `plans` in order, and pushes an outcome for each. Returns the messages that
-    /// deduplication has skipped, by index.
+    /// Appends `messages`, which were built from `plans` in order, and pushes an outcome for each. Returns the messages
+    /// that deduplication has skipped, by index. `R` is the request of a plan, and is not used here.
     pub(crate) async fn append_planned<R>(
         &self,
         plans: &[(R, Plan<'_>)],
@@ -85,8 +85,8 @@ impl Sends {
             self.append_all(messages, outcomes).await;
             return Skipped::new();
         }
-        // Note the index and topic of each half message. It is counted as a new transaction after the append, unless
-        // deduplication has skipped it.
+        // Collect the length of the deduplication window for each message. Also note the half messages: each counts as
+        // a new transaction only if deduplication does not skip it.
         let mut windows_ms = Vec::with_capacity(messages.len());
         let mut half_messages = Vec::new();
         for (_, plan) in plans {
@@ -104,8 +104,8 @@ impl Sends {
         skipped
     }
 
-    /// Appends all messages, normally under one acquisition of the append lock. If the log has no space prepared for
-    /// some of them, waits for up to `ROOM_TIMEOUT` and continues.
+    /// Appends all messages, normally under one acquisition of the append lock. The store prepares room in the log in
+    /// the background. If that room runs out, this waits up to `ROOM_TIMEOUT` for more, and appends the rest.
     async fn append_all(&self, messages: &[AppendMessage<'_>], outcomes: &mut Vec<AppendOutcome>) {
         loop {
             let rest = messages.get(outcomes.len()..).unwrap_or_default();

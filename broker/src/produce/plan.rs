@@ -41,6 +41,7 @@ const EXEMPT_SHARED_BYTES: usize = 128;
 pub(crate) struct SendMessage<'c> {
     pub(crate) header: SendMessageRequest<'c>,
     pub(crate) body: &'c [u8],
+    /// The client's version.
     pub(crate) version: i32,
     /// If a proxy has forwarded the send: the address of its gRPC client.
     pub(crate) sdk_peer: Option<SocketAddr>,
@@ -58,11 +59,10 @@ pub(crate) struct Plan<'c> {
     pub(crate) sys_flag: i32,
     /// The range of the rewritten properties in `scratch`, a buffer that the sends of one read share.
     pub(crate) properties: Range<usize>,
-    /// Whether each message of the batch gets its own copy of the shared properties, extended by its index in the batch
-    /// for deduplication. The copies are consecutive in the scratch buffer and of equal length; `properties` is the
-    /// first.
+    /// Whether deduplication needs each message's index in the batch as a property. `scratch` then has one copy of the
+    /// shared properties for each index. The copies are consecutive and of equal length, and `properties` is the first.
     has_batch_indexes: bool,
-    /// The queue id that the answer reports to the sender.
+    /// The queue id that the sender is told. For a waiting message it is that of the destination, unlike `queue_id`.
     pub(crate) answered_queue_id: i32,
     /// Whether the sender waits for flush and replication (the property `WAIT`).
     pub(crate) waits_for_store: bool,
@@ -94,7 +94,7 @@ pub(crate) struct Planner<'p> {
 }
 
 impl Planner<'_> {
-    /// Checks a request and plans its messages; its properties are written to `scratch`.
+    /// Writes the properties of the planned messages to `scratch`.
     pub(crate) fn plan<'c>(
         &mut self,
         request: SendMessage<'c>,
@@ -151,8 +151,8 @@ impl Planner<'_> {
     /// Refuses a message whose dead letter would not fit into a log file. A dead letter is larger than its message.
     fn check_dead_letter_fits(&self, plan: &Plan<'_>) -> Result<(), Refusal> {
         // A dead letter gains the property `RETRY_TOPIC`: name, value and two separators.
-        let origin_len = property::RETRY_TOPIC.len() + plan.header.topic.len() + 2;
-        if plan.properties.len() + origin_len <= room_in_file(&self.sends.store, plan.body) {
+        let added_len = property::RETRY_TOPIC.len() + plan.header.topic.len() + 2;
+        if plan.properties.len() + added_len <= room_in_file(&self.sends.store, plan.body) {
             return Ok(());
         }
         let remark = format!(
@@ -176,8 +176,8 @@ impl Planner<'_> {
             return Ok(());
         }
         let sent = plan.header.properties.unwrap_or_default().as_bytes();
-        // Start again from the properties as sent, and shrink them to fit. Remove `TRAN_MSG`: it flags a half message,
-        // but is still there after the transaction is committed.
+        // Start again from the properties as sent, and shrink them to fit. A dead letter is no half message, so remove
+        // the flag `TRAN_MSG`, which a message keeps after its commit.
         let stored = rewrite(sent, &[(property::TRAN_MSG, "")], scratch)?.text;
         let shrunk = shrink_to_fit(Properties::from_bytes(&scratch[stored]), |len| len <= room);
         if shrunk.as_str().len() > MAX_PROPERTIES_LEN {
@@ -287,6 +287,7 @@ impl Planner<'_> {
             name::validate_topic(header.topic)
                 .map_err(|error| Refusal::error(error.to_string()))?;
         }
+        // The catalog can refuse sends to a paused topic, or to a set that is being taken out of service.
         if self.sends.log.tables().catalog.may_refuse_sends() {
             self.sends.check_scaling(header.topic, known.is_none())?;
         }
@@ -352,8 +353,8 @@ impl Planner<'_> {
         let mut text = plan.header.properties.unwrap_or_default().as_bytes();
         let mut rewritten = rewrite(text, &[cluster], scratch)?;
         // Brokers add `CLUSTER`, so a message that already had it was consumed and is now being sent again. A consumer
-        // may resend identical bytes on purpose, for example to postpone a message twice. So turn deduplication off,
-        // unless a property tells such resends apart.
+        // may do that twice on purpose, for example to postpone a message twice. So turn deduplication off, unless a
+        // property distinguishes a deliberate second send from a retried request.
         if rewritten.has_replaced {
             plan.dedup_window_ms
                 .take_if(|_| !dedup::can_deduplicate_resent(Properties::from_bytes(text)));
@@ -381,8 +382,8 @@ impl Planner<'_> {
         }
         plan.waits_for_store = rewritten.waits;
         plan.ordered = rewritten.ordered;
-        // A message with `REPLY_TO_CLIENT` expects no reply on this connection if it is sent to a retry topic. Its
-        // sender is then a consumer that failed on it, and not the client that waits for the reply.
+        // A retry keeps `REPLY_TO_CLIENT`, but its sender is a consumer that failed on the message, and not the client
+        // that waits for the reply.
         plan.expects_reply =
             rewritten.expects_reply && !plan.header.topic.starts_with(name::RETRY_PREFIX);
         plan.properties = rewritten.text;
@@ -619,6 +620,7 @@ impl Planner<'_> {
         Ok(plan)
     }
 
+    /// Pushes the messages of `plan` to `out`.
     pub(crate) fn messages<'m>(
         &self,
         plan: &'m Plan<'_>,

@@ -11,13 +11,14 @@ use minimq_protocol::timer::{WISHES, Wish as TimerProperty};
 use crate::base::Refusal;
 use crate::waiting::invalid_timer_value;
 
+/// What `rewrite` has written, and what it has found in the properties.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Rewritten {
     /// The range of the buffer that holds the rewritten properties.
     pub(crate) text: Range<usize>,
     /// The property `WAIT`: whether the acknowledgement must wait for the flush and for replication.
     pub(crate) waits: bool,
-    /// Delay level, 0 for none.
+    /// 0 for none.
     pub(crate) delay_level: i32,
     pub(crate) is_half: bool,
     /// The message has a sharding key, and so is consumed in order.

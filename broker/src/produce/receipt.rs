@@ -118,8 +118,8 @@ fn build_receipt(
 
 impl Receipt {
     /// Corrects the receipt of a send with duplicates, so that it names the *first copies*: the messages that were
-    /// stored earlier. The outcomes already have their offsets, but not their ids and queues. The first copies may lie
-    /// in different queues, so `placements` lists each message.
+    /// stored earlier. A duplicate's outcome already has the offsets of its first copy, so only the id and the queue
+    /// are replaced. The first copies may lie in different queues, so `placements` lists each message.
     #[cold]
     fn use_first_copies<'s>(
         &mut self,
@@ -149,7 +149,7 @@ impl Receipt {
             placements.push(placement.to_string());
             end = end.max(appended.end().get());
         }
-        // The answer's own fields describe the first message. A batch has no recall handle.
+        // `queue_id` is that of the send's first message. A batch has no recall handle.
         if let Some(Skip::Duplicate(original)) = skip_of(0) {
             self.queue_id = original.queue_id;
             self.recall_handle = original

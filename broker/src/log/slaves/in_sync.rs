@@ -3,8 +3,8 @@
 //! A slave *counts* if confirmations wait for it. It starts to count when it has nearly caught up, and stops when it
 //! has lagged for `haMaxTimeSlaveNotCatchup`. The log is confirmed up to the offset that all counting slaves have
 //! reached; this offset never decreases. A counting slave that has all confirmed messages is *in sync*. If no slave
-//! counts, the master is *alone*, and its whole log is confirmed. After a start ([`InSync::resume`]) the master first
-//! gives its slaves `haMaxTimeSlaveNotCatchup` to reconnect.
+//! counts, the master is *alone*, and its whole log is confirmed. But a master that starts with unconfirmed messages
+//! ([`InSync::resume`]) first waits up to `haMaxTimeSlaveNotCatchup` for a slave.
 //!
 //! With fewer than `minInSyncReplicas` brokers, the master included, nothing more is confirmed.
 //!
@@ -13,8 +13,8 @@
 //!
 //! - It is *eligible*: this master wants it in the set, normally because it keeps up. If the name servers find its disk
 //!   slow, it is eligible only while there are too few other slaves.
-//! - It is *electable*: it is in the committed set, or in a pending proposal. It may take over at any time, so only
-//!   records that it has may be confirmed.
+//! - It is *electable*: it is in the committed set, or in a pending proposal. It may take over at any time, so a record
+//!   is confirmed only once this slave has it.
 //!
 //! So a joining slave counts before it is proposed, and a lagging slave counts until the name servers have committed
 //! its removal.
@@ -24,8 +24,9 @@ use std::time::Duration;
 
 use minimq_store::Member;
 
-/// A slave starts to count when its lag is at most `max_lag / JOIN_LAG_DIVISOR + sync_time * UNAVOIDABLE_SYNCS`. The
-/// limit is low, because once a slave counts, confirmations stall until it has caught up.
+/// A slave starts to count when its lag is at most `haMaxTimeSlaveNotCatchup` divided by this, plus the time of
+/// `UNAVOIDABLE_SYNCS` fsyncs. The limit is low, because once a slave counts, confirmations stall until it has caught
+/// up.
 const JOIN_LAG_DIVISOR: u32 = 8;
 /// Under load, a new message waits for this many fsyncs on a slave: the one that is running, and then its own.
 const UNAVOIDABLE_SYNCS: u32 = 2;
@@ -60,6 +61,7 @@ pub(crate) struct InSync {
     /// `None` unless the name servers elect the master.
     committed: Option<CommittedSet>,
     master_since: Duration,
+    /// Whether the slaves of the committed set have had `max_lag` to connect to this new master.
     is_connect_grace_over: bool,
     /// The members whose disks are slow, by `brokerId`.
     slow_broker_ids: Vec<i64>,
@@ -102,8 +104,6 @@ struct SlaveProgress {
     /// caught up at the sampled time, and a new sample is taken.
     catch_up_target: (i64, Duration),
     keeps_up: bool,
-    /// Whether this master wants the slave in the in-sync set. Normally that needs a slave that keeps up and has a fast
-    /// disk. `choose_slaves` makes exceptions if there are too few such slaves.
     is_eligible: bool,
     is_leaving: bool,
 }
@@ -218,8 +218,8 @@ impl InSync {
         let mut desired: BTreeSet<i64> = desired.map(|slave| slave.member.broker_id).collect();
         let committed = self.committed.as_mut()?;
         // A new master keeps the committed slaves in the set until they have had time to connect, unless they are
-        // shutting down. The exception is a set that reaches `min_in_sync` only with all its slaves. There, sends would
-        // wait for an absent slave, although another slave may be ready.
+        // shutting down. It does so only if the set has a slave to spare. Otherwise sends would wait for an absent
+        // slave, although a slave outside the set may be ready to replace it.
         if !self.is_connect_grace_over && committed.slaves.len() >= min_in_sync {
             let leaves = |id: &&i64| {
                 self.slaves
@@ -309,22 +309,22 @@ impl InSync {
         self.slaves.retain(|slave| {
             inputs.is_within(slave.last_ack_time, inputs.max_lag) || slave.is_electable(committed)
         });
-        let safe_lag = max_lag * 4 / 5;
+        let almost_max_lag = max_lag * 4 / 5;
         // Hysteresis: joining requires a much smaller lag than staying.
         let join_lag = inputs.max_lag / JOIN_LAG_DIVISOR + self.sync_time * UNAVOIDABLE_SYNCS;
         for slave in &mut self.slaves {
             let limit = if slave.keeps_up {
                 max_lag
             } else {
-                join_lag.min(safe_lag)
+                join_lag.min(almost_max_lag)
             };
             slave.keeps_up = is_responsive(slave) && lags_at_most(slave, limit);
         }
 
         // If all disks stall together, the slaves exceed the lag limit, and recover, at slightly different times. None
-        // should be removed for that. So record a common stall whenever too few slaves are within `safe_lag`, and keep
+        // should be removed for that. So record a common stall as soon as too many slaves come near the limit, and keep
         // responsive members in the set until `max_lag` after the stall.
-        let are_far_from_limit = |slave: &&SlaveProgress| lags_at_most(slave, safe_lag);
+        let are_far_from_limit = |slave: &&SlaveProgress| lags_at_most(slave, almost_max_lag);
         if self.slaves.iter().filter(are_far_from_limit).count() + 1 < inputs.min_in_sync {
             self.last_common_stall = Some(inputs.time);
         }

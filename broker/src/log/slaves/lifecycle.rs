@@ -37,11 +37,11 @@ impl Slaves {
 
     /// Fails the waiting sends, releases the slaves from their leases, and forgets them.
     pub(crate) async fn step_down(&self) {
-        // Switch to the slave role before the leases end, so that no late acknowledgement confirms anything.
+        // Switch to the slave role first, so that no late acknowledgement confirms anything.
         self.state.lock().gate.become_slave();
         self.fail_waiting();
-        // Make each connection announce the step-down, and leave a fresh token for the next term. Then wait briefly for
-        // the mini-MQ slaves to disconnect.
+        // Make each connection announce the step-down, which ends its slave's lease, and leave a fresh token for the
+        // next term. Then wait briefly for the mini-MQ slaves to disconnect.
         std::mem::take(&mut *self.step_down_token.lock()).cancel();
         let started = Instant::now();
         while started.elapsed() < STEP_DOWN_TIMEOUT

@@ -7,8 +7,8 @@ use super::waiting::{FinishedSends, Waiter};
 use super::{Slaves, State};
 
 impl Slaves {
-    /// Whether there is a slave to wait for, or none is needed, for a send that ends at `end`. A RocketMQ 4.9.8 slave
-    /// qualifies only if it is less than `max_lag_bytes` behind.
+    /// Whether a send that ends at `end` has a slave to wait for, or needs none. A RocketMQ 4.9.8 slave qualifies only
+    /// if it is less than `max_lag_bytes` behind.
     pub(crate) fn can_replicate(&self, end: i64, max_lag_bytes: i64) -> bool {
         let state = self.state.lock();
         state.gate.decides_send_completion()

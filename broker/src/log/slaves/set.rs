@@ -1,10 +1,10 @@
 //! Applies the in-sync set to the store. After each acknowledgement or other change, `ReplicationGate::update` derives
 //! two restrictions from it:
 //!
-//! - Reads. Unconfirmed messages are hidden from consumers by the log's *dispatch cap*, which is controlled only here.
-//!   A slave takes its cap from its master.
-//! - Writes. Sends are refused while too few brokers are in sync, or while the lease from any electable slave is
-//!   missing or expired. Without that lease, there might be two masters.
+//! - Reads. The log's *dispatch cap*, which is set only here, keeps unconfirmed messages out of the consume queues. A
+//!   slave takes its cap from its master.
+//! - Writes. Sends are refused while too few brokers are in sync. They are also refused unless every slave that could
+//!   be elected has given a lease that is still running, since there might otherwise be two masters.
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::PathBuf;
@@ -34,7 +34,7 @@ pub(crate) fn must_restore(config: &BrokerConfig, store: &Store) -> bool {
             .is_some_and(|epoch_state| !epoch_state.intact)
 }
 
-/// Restricts the store's reads and writes according to the in-sync set and the leases. `store` is `None` only in tests.
+/// `store` is `None` only in tests.
 #[derive(Debug, Default)]
 pub(crate) struct ReplicationGate {
     store: Option<Arc<Store>>,
@@ -44,16 +44,16 @@ pub(crate) struct ReplicationGate {
     uses_elections: bool,
     when_alone: WhenAlone,
     must_restore: bool,
-    /// `storePathRootDir`.
+    /// `storePathRootDir`, which refusals name.
     root: PathBuf,
     max_lag: Duration,
     min_in_sync_replicas: usize,
+    /// How long a lease lasts.
     pub(super) lease: Duration,
     /// When the lease from each slave expires, on the [`boot_time`] clock, by `brokerId`.
     leases: HashMap<i64, Duration>,
     /// The offset up to which consumers may read; `None`: no limit.
     confirmed_limit: Option<i64>,
-    /// Since when producers are refused.
     pub(super) refusing_sends_since: Option<Instant>,
     /// The clock for measuring lag: elapsed time without the stalls of this process.
     running_time: Duration,
@@ -97,7 +97,8 @@ impl ReplicationGate {
         self.min_in_sync_replicas = config.min_in_sync_replicas;
     }
 
-    /// Passes the latest duration of this broker's fsyncs to the in-sync set, if sends wait for fsyncs.
+    /// If sends wait for fsyncs, tells the in-sync set how long they take here, so that it allows for them in the lag
+    /// of a joining slave.
     pub(crate) fn measure_syncs(&mut self) {
         let store = (self.store.as_ref()).filter(|store| store.log_store().is_sync_flush());
         let sync_time = store.and_then(|store| sync_monitor(store).latest_time());
@@ -198,9 +199,9 @@ impl ReplicationGate {
             .filter(|_| self.hides_unconfirmed());
         if let (None, Some(confirmed)) = (self.confirmed_limit, limit) {
             log.set_dispatch_cap(Some(PhysicalOffset(confirmed)));
-            // There was no limit until now, as before the first slave joins. Consumers may thus have read up to the end
-            // of the log, and that much has to count as confirmed. The cap is set before that end is read, so that no
-            // later message can become visible.
+            // There was no limit until now, for example because no slave had joined. Consumers may thus have read up to
+            // the end of the log, and that much has to count as confirmed. The cap is set before that end is read, so
+            // that no later message can become visible.
             self.in_sync.confirm(log.max_offset().get());
             limit = self.in_sync.confirmed_limit(self.min_in_sync());
         }
@@ -275,9 +276,8 @@ impl ReplicationGate {
         &mut self.in_sync
     }
 
-    /// Whether `replicated_offset` decides when a send is complete. True if there is a mini-MQ slave to wait for, or if
-    /// sends succeed without a slave. Otherwise only the acknowledgement of an Apache RocketMQ slave, which is never in
-    /// the in-sync set, can complete a send.
+    /// Whether this gate's `replicated_offset` completes sends, rather than the acknowledgements of a RocketMQ slave,
+    /// which is never in the in-sync set. True if there is a mini-MQ slave to wait for, or if sends need no slave.
     pub(crate) fn decides_send_completion(&self) -> bool {
         !self.in_sync.is_alone() || self.needs_no_slave()
     }
