@@ -114,7 +114,8 @@ impl Drop for Shared {
 pub struct Client(Arc<Shared>);
 
 impl Client {
-    /// A client with the default settings. `name_servers`: `host:port` joined by `;`; empty means `NAMESRV_ADDR`.
+    /// A client with the default settings. `name_servers` lists `host:port`, joined by `;`. If it is empty, the
+    /// environment variable `NAMESRV_ADDR` is used.
     pub fn connect(name_servers: impl Into<String>) -> Result<Self> {
         Self::new(crate::Client::builder().name_servers(name_servers))
     }

@@ -28,7 +28,7 @@ impl Admin {
     }
 
     /// As [`cluster_info`](Self::cluster_info), but a mini-MQ name server also lists the names of the broker sets that
-    /// have recently left each cluster.
+    /// have recently lost their last broker.
     #[doc(hidden)]
     pub async fn cluster_info_with_absent_sets(&self) -> Result<ClusterInfo> {
         Ok(self.cluster_info_with_catalogs().await?.0)
@@ -89,7 +89,7 @@ impl Admin {
         Ok(metadata.controller_leader_address.map(Into::into))
     }
 
-    /// The masters and in-sync replicas of the named broker sets, or of all sets if `brokers` is empty (1006). Only the
+    /// The masters and in-sync replicas of the sets named in `brokers`, or of all sets if it is empty (1006). Only the
     /// [leading name server](Self::leading_name_server) answers.
     pub async fn in_sync_sets(
         &self,

@@ -34,7 +34,7 @@ pub enum TrackState {
     /// The group's offset is past the message, but the group's tag expression, SQL expression or attached filter does
     /// not match it.
     ConsumedButFiltered,
-    /// The group uses pull consumers, so consumption cannot be determined.
+    /// The group's application pulls in its own loop and manages its offsets, so they do not show what it has consumed.
     Pull,
     /// The group's offset is at or before the message.
     NotConsumedYet,
@@ -74,7 +74,7 @@ impl Admin {
             .await
     }
 
-    /// Progress of a group at all its brokers. Fails with code 206 if no broker reports any offsets.
+    /// Progress of a group at all its brokers. Fails with response code 206 if no broker reports any offsets.
     pub async fn consume_stats(&self, group: &str, topic: Option<&str>) -> Result<ConsumeStats> {
         let mut all = ConsumeStats::default();
         for (_, addr) in self.brokers_of_group(group).await? {
@@ -174,7 +174,7 @@ impl Admin {
             }
             Err(error) => (TrackState::Unknown, Some(error.to_string())),
         };
-        // Offsets show only that the group has passed the message. An attached filter may still have dropped it.
+        // The group's attached filter may have dropped a message that counts as consumed by its offset.
         if state != TrackState::ConsumedButFiltered
             && let Some(verdict) = self.filter_verdict(message, set, group).await
         {
@@ -220,9 +220,8 @@ impl Admin {
     ) -> Result<(TrackState, Option<String>)> {
         let connections = self.consumer_connections(group, None).await?;
         let receive_mode_queues = self.received_queues(group).await?;
-        // A pull consumer manages its own offsets, so its progress is unknown. The gRPC SDKs' simple consumers also
-        // report the pull type, but use receive mode. So a group counts as pulling only if it has no queue in receive
-        // mode.
+        // Only push consumers (`ConsumePassively`) and groups in receive mode can be tracked. The gRPC SDKs' simple
+        // consumers use receive mode without reporting `ConsumePop`, so they are recognised by their queues.
         if receive_mode_queues.is_empty()
             && !matches!(
                 connections.consume_type,
@@ -245,8 +244,9 @@ impl Admin {
         let Some((queue, offsets)) = entry else {
             return Ok((TrackState::Unknown, None));
         };
-        // All messages before this range are consumed. In receive mode the range extends from the oldest unacknowledged
-        // message to the next undelivered one. In pull mode it is empty, and lies at the committed offset.
+        // All messages before `in_flight_range` are consumed. In receive mode the range extends from the oldest
+        // unacknowledged message to the next undelivered one. In pull mode it is empty, and lies at the committed
+        // offset.
         let (in_flight_range, message_offset) = match receive_mode_queues
             .iter()
             .find(|progress| progress.queue == *queue)

@@ -1,7 +1,7 @@
 //! Admin requests for deployed filters (request codes 31030 to 31035).
 //!
-//! Each master stores the filters for itself and its slaves, so a change goes to all masters. That includes masters
-//! without the topic, because they may later get the topic, or a retry of one of its messages.
+//! Each master stores the filters for itself and its slaves, so a change goes to all masters. Even a master without the
+//! topic may later get it, or a retry of one of its messages.
 
 use std::time::Duration;
 
@@ -144,6 +144,7 @@ fn version_request(code: i32, name: &str, version: i32) -> Command {
     Command::request_with(code, &FilterVersionRequest { name, version })
 }
 
+/// Asks which filter is attached for a group and topic.
 pub(super) fn attachment_request(group: &str, topic: &str) -> Command {
     Command::request(request::GET_DEPLOYED_FILTERS)
         .with_ext("consumerGroup", group)
@@ -226,8 +227,8 @@ impl Admin {
         Ok((found.clone(), self.download_module(broker, found).await?))
     }
 
-    /// Lists the deployed filters for a caller that needs `name`. Brokers omit other accounts' filters from the list.
-    /// So if the filter is missing, this function requests it by name, and returns any access error.
+    /// Lists the deployed filters, and fails if the account may not read the filter `name`. Brokers omit other
+    /// accounts' filters from the list, so only a request by name distinguishes a forbidden filter from a missing one.
     async fn list_filters_checking_access(
         &self,
         name: &str,
@@ -274,8 +275,8 @@ impl Admin {
             .await
     }
 
-    /// Attaches a filter, so that the group gets only those messages of the topic that the filter keeps. Replaces an
-    /// earlier attachment, including its parameters and its error policy. If a broker lacks the filter's version, this
+    /// Attaches a deployed module or an expression, so that the group gets only those messages of the topic that this
+    /// filter keeps. Replaces an earlier attachment with all its settings. If a broker lacks the module's version, this
     /// call copies it from another broker.
     pub async fn attach_filter(&self, attachment: &FilterAttachment) -> Result<FilterChange> {
         if attachment.expression().is_some() {

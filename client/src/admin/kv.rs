@@ -64,7 +64,7 @@ impl Admin {
         Ok(found.map(|found| found.table).unwrap_or_default())
     }
 
-    /// A topic's order configuration: a fixed list of brokers and queue counts for ordered sends, as `broker:queues;…`.
+    /// A topic's order configuration, as `broker:queues;…`.
     pub async fn order_config(&self, topic: &str) -> Result<Option<String>> {
         self.get_kv(ORDER_NAMESPACE, topic).await
     }

@@ -240,7 +240,7 @@ impl Admin {
         read.collect()
     }
 
-    /// Pulls from a queue (11) without waiting, under the group of administrative tools. `tags` is a tag expression.
+    /// Pulls from a queue (11) without waiting, as the consumer group of the admin tools. `tags` is a tag expression.
     pub async fn pull(
         &self,
         queue: &MessageQueue,
@@ -259,7 +259,7 @@ impl Admin {
         .await
     }
 
-    /// Pulls from a queue (11). Nothing is committed. Waits for as long as a quota holds messages back.
+    /// Pulls from a queue (11). Nothing is committed. Repeats the pull for as long as a quota throttles it.
     pub async fn pull_as(&self, pull: PullRequest<'_>) -> Result<PulledMessages> {
         let queue = pull.queue;
         let addr = self.core.master_or_slave(queue).await?;

@@ -83,7 +83,7 @@ use crate::time_limits::FOREVER;
 pub struct Admin {
     core: Arc<Core>,
     timeout: Duration,
-    /// The timeout of requests that any name server can answer.
+    /// The timeout of lookups, which any name server can answer.
     lookup_timeout: Duration,
     /// `Some` in a dry run.
     dry_run_log: Option<Arc<dry_run::DryRunLog>>,

@@ -45,7 +45,8 @@ impl Admin {
             write_queue_nums: QUEUES_PER_SET,
             ..TopicConfig::new(topic)
         };
-        // If the topic already exists, it is unknown which sets have it, so wait only until the route has one set.
+        // Create the topic, unless a master already has it. In that case it is unknown which sets have it, so expect
+        // only one in the route.
         let expected_sets = if self.any_has_topic(&masters, topic).await? {
             1
         } else if clusters_with_catalog.is_empty() {
@@ -68,8 +69,8 @@ impl Admin {
         for (_, addr) in masters {
             match self.call(addr, request.clone()).await {
                 Ok(_) => return Ok(true),
-                // A refusal that carries no `RefusalKind` counts as "not found". Such a refusal also comes from
-                // RocketMQ 4, which lacks this request, or for an account that may create topics but not read them.
+                // Three refusals have no `refusal_kind`, and count as "not found": the topic does not exist, the broker
+                // is RocketMQ 4 and lacks this request, or the account may not read the topic.
                 Err(error @ Error::Refused { .. }) if error.refusal_kind().is_none() => {}
                 Err(error) => return Err(error),
             }
@@ -77,7 +78,7 @@ impl Admin {
         Ok(false)
     }
 
-    /// Creates the topic on all sets that the catalog lists as active. Returns how many of `masters` get the topic.
+    /// Creates the topic on all sets that are neither draining nor retired. Returns how many of `masters` get it.
     async fn create_in_catalog(
         &self,
         masters: &[(String, String)],

@@ -186,14 +186,15 @@ impl Admin {
         timestamp: i64,
         forward: bool,
     ) -> Result<Vec<QueueReset>> {
-        // Read all offsets first. Once a new group has an offset in one queue, the broker starts the group at the
-        // beginning of its other queues.
+        // Read all offsets before setting any. Once a new group has an offset in one queue, the broker reports the
+        // beginning of each other queue as its offset there. Without `forward`, those queues would not be reset.
         let mut resets = Vec::new();
         for queue in queues {
             resets.push(self.plan_reset(queue, group, timestamp, forward).await?);
         }
         let mut effects = SideEffects::None;
         for reset in &resets {
+            // Skip a queue whose offset would have to move ahead without `forward`.
             if reset.new_offset == reset.timestamp_offset {
                 effects.track(self.seek(group, reset).await)?;
             }
@@ -203,8 +204,8 @@ impl Admin {
 
     async fn seek(&self, group: &str, reset: &QueueReset) -> Result<()> {
         let addr = self.core.master_or_slave(&reset.queue).await?;
-        // Mark the commit as a seek, which makes the group's consumers continue from this offset. Some may be running
-        // although the broker does not list them yet, for example after its restart.
+        // Mark the commit as a seek, which makes running consumers continue from this offset. Even a group that seems
+        // offline may have some, for example if the broker has just restarted.
         let request = commit_offset_request(group, &reset.queue, reset.new_offset);
         let request = request.with_ext(SEEK_FIELD, "true");
         self.call(&addr, request).await.map(drop)
@@ -293,8 +294,8 @@ impl Admin {
         self.call_long(addr, request).await.map(drop)
     }
 
-    /// For each queue id of a topic at a broker, the lowest offset that any group has, ignoring the groups in `without`
-    /// (308). If that offset is ahead of the offset of `group`, the value is `i64::MAX` instead.
+    /// For each queue id of a topic at a broker, the lowest offset among the groups that are not in `without` (308).
+    /// The value is `i64::MAX` instead if `group` is further behind; to test that, list `group` in `without`.
     pub async fn correction_offsets(
         &self,
         addr: &str,

@@ -16,7 +16,7 @@ use crate::error::{Error, Result};
 
 impl Admin {
     /// Lists a group's *open* dead letters at a broker (31005): those that were neither sent again nor discarded.
-    /// Returns ascending offsets in queue 0 of the dead-letter topic.
+    /// Returns ascending ranges of offsets in queue 0 of the dead-letter topic.
     pub async fn open_dead_letters(&self, addr: &str, group: &str) -> Result<Vec<Range<i64>>> {
         let request =
             Command::request_with(request::GET_DEAD_LETTERS, &GetDeadLettersRequest { group });

@@ -99,8 +99,8 @@ impl Admin {
             .await
     }
 
-    /// Restores a topic's expired messages from a master's archive, if they are within the topic's retention time
-    /// (31075). If `hours` is given, the retention time is first raised to that value.
+    /// Restores messages that expired too early and are still in a master's archive (31075). Only messages within the
+    /// topic's present retention time come back. If `hours` is given, that time is first raised to it.
     pub async fn recover_expired(
         &self,
         addr: &str,

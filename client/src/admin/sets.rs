@@ -21,7 +21,7 @@ use crate::error::Result;
 #[doc(hidden)]
 impl Admin {
     /// Returns the [`cluster_info`](Self::cluster_info), and the names of the clusters that have a catalog. The info
-    /// also names the sets that have recently left.
+    /// also names the sets that have recently lost their last broker.
     pub async fn cluster_info_with_catalogs(&self) -> Result<(ClusterInfo, Vec<String>)> {
         let request =
             Command::request(request::GET_BROKER_CLUSTER_INFO).with_ext(WITH_ABSENT_SETS, "true");
@@ -32,7 +32,7 @@ impl Admin {
         Ok((info, clusters))
     }
 
-    /// Asks a broker whether its set has joined the catalog (31110).
+    /// Asks a broker whether its set has joined the catalog, and which sets the catalog lists (31110).
     pub async fn catalog_standing(&self, addr: &str) -> Result<MembershipReport> {
         let request = Command::request(request::GET_CATALOG_STANDING);
         self.fetch(addr, request, MembershipReport::from_json).await

@@ -95,8 +95,7 @@ impl Admin {
             Some(&*changes).filter(|changes| !changes.is_empty()),
         )
         .await?;
-        // There is nothing to verify without attributes, or in a dry run. If the broker does not support attributes,
-        // the error below names the first key.
+        // Without attributes, or in a dry run, there is nothing to verify. `key` is only for the error below.
         let Some((key, _)) = attributes
             .clone()
             .next()
@@ -222,8 +221,8 @@ impl Admin {
             .await
     }
 
-    /// The topics that belong to the system, according to the name server (304): the names of clusters and brokers.
-    /// Also contains the address of one broker.
+    /// The topics that belong to the system, according to the name server (304): the names of clusters and brokers. The
+    /// result also has the address of one broker.
     pub async fn system_topics(&self) -> Result<TopicList> {
         self.fetch_from_name_server(
             Command::request(request::GET_SYSTEM_TOPIC_LIST_FROM_NS),
@@ -290,7 +289,7 @@ impl Admin {
             .remove(topic))
     }
 
-    /// First and last offsets of a topic's queues at one broker (202).
+    /// Minimum and maximum offsets of a topic's queues at one broker (202).
     pub async fn topic_stats_at(&self, addr: &str, topic: &str) -> Result<TopicStatsTable> {
         let request = Command::request_with(
             request::GET_TOPIC_STATS_INFO,
@@ -299,7 +298,7 @@ impl Admin {
         self.fetch(addr, request, TopicStatsTable::from_json).await
     }
 
-    /// First and last offsets of all queues of a topic.
+    /// Minimum and maximum offsets of all queues of a topic.
     pub async fn topic_stats(&self, topic: &str) -> Result<TopicStatsTable> {
         let mut all = TopicStatsTable::default();
         for (_, addr) in self.brokers_of(topic).await? {

@@ -28,7 +28,7 @@ pub struct SendTrace {
     pub client_host: String,
     /// Address of the broker it was stored at.
     pub store_host: String,
-    /// When it was sent, ms.
+    /// When it was sent, in ms since 1970.
     pub time: i64,
     /// How long it took, ms.
     pub cost_ms: i64,
@@ -70,7 +70,7 @@ pub struct ConsumeTrace {
     pub group: String,
     /// Address of the consumer, if the trace contains it.
     pub client_host: String,
-    /// When it began, ms.
+    /// When it began, in ms since 1970.
     pub time: i64,
     /// How long it took in ms; −1 if no end was recorded.
     pub cost_ms: i64,

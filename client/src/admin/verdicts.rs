@@ -17,7 +17,7 @@ use crate::error::Result;
 pub(super) struct FilterVerdict {
     /// `None` if the result is not certain.
     pub(super) is_delivered: Option<bool>,
-    /// Whether the filter fails on the message, and its error policy then blocks the queue.
+    /// Whether the filter fails on the message, and is set to stop the queue at a failure.
     pub(super) blocks_queue: bool,
     pub(super) explanation: String,
 }
@@ -33,14 +33,14 @@ impl FilterVerdict {
 }
 
 impl Admin {
-    /// `None` if the group has no filter for the message.
+    /// `None` if the group has no filter for the message. A failed request gives an uncertain verdict.
     pub(super) async fn filter_verdict(
         &self,
         message: &Delivery,
         set: &BrokerSetLookup,
         group: &str,
     ) -> Option<FilterVerdict> {
-        match self.fetch_verdict(message, set, group).await {
+        match self.find_and_try_filter(message, set, group).await {
             Ok(verdict) => verdict,
             Err(error) if error.code() == Some(response::REQUEST_CODE_NOT_SUPPORTED) => None,
             Err(error) => Some(FilterVerdict::uncertain(format!(
@@ -49,7 +49,7 @@ impl Admin {
         }
     }
 
-    async fn fetch_verdict(
+    async fn find_and_try_filter(
         &self,
         message: &Delivery,
         set: &BrokerSetLookup,
@@ -77,6 +77,7 @@ impl Admin {
             .map(Some)
     }
 
+    /// The field `DRY_RUN` makes the broker run the filter on the message in the request's body.
     pub(super) async fn try_filter(
         &self,
         addr: &str,

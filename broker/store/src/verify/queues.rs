@@ -1,8 +1,8 @@
 //! Compares consume queues with the records of the commit log. Both are read in the order of the log, so only a
 //! position in each queue and a block of its entries are kept in memory.
 //!
-//! A record is *superseded* if it rightly has no entry, mostly because its topic was deleted. If the topic was then
-//! recreated, its queue offsets restart at 0 and belong to newer records.
+//! A record is *superseded* if it rightly has no entry, mostly because its topic was deleted. If that topic was
+//! recreated, newer records reuse the superseded record's queue offset.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
@@ -39,17 +39,17 @@ struct Queue {
     ext_files: Files,
     file_len: i64,
     ext_file_len: u64,
-    /// Queue offset of the first entry that has a file, and the offset after the last written entry.
+    /// The queue offset at which the oldest file starts, and the one after the last written entry.
     first: i64,
     end: i64,
     /// Queue offset of the next entry to compare.
     next: i64,
     /// The entries that were read last, with the queue offset of the first.
     cached_block: (i64, Vec<QueueEntry>),
-    /// An entry is *suspect* if the scan has found a record with its queue offset, but the entry points further into
-    /// the log. Each is listed as (queue offset, actual entry, expected entry). If the log later shows that the topic
-    /// was recreated, these entries belong to the new topic. Otherwise they are wrong. At most `MAX_SUSPECT_ENTRIES`
-    /// are listed, and `suspect_count` counts all.
+    /// An entry is *suspect* if it points to a later place in the log than the record that has its queue offset. If the
+    /// log later shows that the topic was recreated, the entry belongs to the new topic. Otherwise it is wrong. The
+    /// list holds at most `MAX_SUSPECT_ENTRIES`, each as (queue offset, actual entry, expected entry). `suspect_count`
+    /// counts all.
     suspect_entries: Vec<(i64, QueueEntry, QueueEntry)>,
     suspect_count: u64,
 }
@@ -107,7 +107,7 @@ impl QueueCheck {
 
     /// The log offset after the newest record that any queue refers to.
     pub(super) fn largest_end(&self) -> i64 {
-        self.all().filter_map(Queue::last_end).max().unwrap_or(0)
+        self.all().filter_map(Queue::log_end).max().unwrap_or(0)
     }
 
     /// Where records lie in `range` of the log, according to the queue entries.
@@ -192,6 +192,7 @@ impl QueueCheck {
             tags_code: record.tags_code,
         };
         match queue.entry(queue_offset)? {
+            // Dispatch writes a filler for a damaged record.
             Some(entry) if entry.is_filler() && record.damaged => self.counts.matched += 1,
             // The record was not dispatched to its queue yet.
             None if queue_offset >= queue.end => self.counts.behind += 1,
@@ -328,7 +329,7 @@ impl Queue {
         Ok(entries(&bytes).collect())
     }
 
-    fn last_end(&self) -> Option<i64> {
+    fn log_end(&self) -> Option<i64> {
         let (_, entry) = self.last(self.end, is_message).ok()??;
         entry.physical_end()
     }
@@ -391,7 +392,8 @@ impl Queue {
         Ok(low)
     }
 
-    /// Whether a queue entry has the tags code of a record, in the entry itself or in its extension unit.
+    /// Whether an entry's `tags_code` fits the record. If it is the address of an extension unit, that unit must have
+    /// the record's tags code and store time.
     fn has_tags_code_of(
         &self,
         record: &DispatchRecord<'_>,

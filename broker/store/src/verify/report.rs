@@ -16,7 +16,7 @@ use crate::recovery::{Cut, RecoveryReport};
 pub enum Finding {
     /// A damaged range of the log. The next recovery records it as damaged, and its messages are never served.
     Damaged(DamagedRange),
-    /// The valid log ends before the data does, as after a torn write. The next recovery truncates the rest.
+    /// The valid log is followed by invalid data, as after a torn write. The next recovery truncates the rest.
     Cut(Cut),
     /// A file that is too short. Its missing end counts as zeros.
     ShortFile {
@@ -43,7 +43,6 @@ pub enum Finding {
     /// A queue lacks the entry for a message, but has later entries.
     EntryMissing {
         queue: (String, i32),
-        /// The entry's queue offset.
         number: i64,
         /// Offset of its record.
         at: PhysicalOffset,
@@ -51,24 +50,20 @@ pub enum Finding {
     /// An entry's log offset, size or tags code does not match the message at its queue offset.
     EntryWrong {
         queue: (String, i32),
-        /// The entry's queue offset.
         number: i64,
         /// The entry in the queue.
         entry: QueueEntry,
-        /// The expected entry.
         expected: QueueEntry,
     },
     /// An entry refers to a log offset where there is no such message.
     EntryDangling {
         queue: (String, i32),
-        /// The entry's queue offset.
         number: i64,
         entry: QueueEntry,
     },
     /// A queue has entries for messages of a deleted topic. The next start removes them.
     DeletedTopic {
         queue: (String, i32),
-        /// Number of entries.
         entries: u64,
     },
     /// An index file contradicts itself.
@@ -83,7 +78,7 @@ pub enum Finding {
     /// An index entry for a key that the log does not have.
     KeyDangling {
         path: PathBuf,
-        /// Number of the entry.
+        /// The entry's position in the index file.
         number: u32,
         /// The offset in the entry.
         at: PhysicalOffset,
