@@ -1,10 +1,10 @@
 //! A memory-mapped commit log file, to which records are appended. In simulations, heap memory (`HeapBytes`) takes the
 //! place of the mapping.
 //!
-//! A [`Region`] is divided by one number, `published`. Bytes below it never change again, and any thread may read them.
-//! Only the single [`RegionWriter`] reads or writes the bytes above it. After writing, it increases `published` with
-//! `Release`; readers load it with `Acquire`. So there is never a `&mut` to a published byte or a `&` to an unpublished
-//! one, and the users of a region need no `unsafe`.
+//! A [`Region`] has two parts, which meet at the offset `published`. Bytes below it never change again, and any thread
+//! may read them. Only the single [`RegionWriter`] reads or writes the bytes above it. After writing, it increases
+//! `published` with `Release`; readers load it with `Acquire`. So there is never a `&mut` to a published byte or a `&`
+//! to an unpublished one, and the users of a region need no `unsafe`.
 //!
 //! The compiler cannot check that nothing else changes the file. The store's `lock` file keeps other processes out. In
 //! this process only the commit log maps files, and each file once. If somebody truncates a mapped file by hand, the
@@ -12,7 +12,7 @@
 //!
 //! A write through a mapping also raises SIGBUS if the disk is full, so a file's blocks are allocated in advance. That
 //! does not help on copy-on-write file systems (btrfs, ZFS), which need new blocks for each write. On those, a region
-//! is a private *copy* of its file. Before its writer publishes bytes, it writes them to the file with system calls,
+//! is a private *copy* of its file. Bytes are then published only after they are written to the file with system calls,
 //! which can report errors ([`RegionWriter::save`]).
 //!
 //! The one exception to "published bytes never change" is the repair of a damaged record. If the disk has lost

@@ -77,8 +77,8 @@ impl ScrubPass {
         self.remaining.is_empty() && self.chain_checks.is_empty()
     }
 
-    /// Checks about `bytes` bytes, and returns the actual number. Damage in the log is listed for repair, queue entries
-    /// are corrected, and a damaged index is rebuilt.
+    /// Checks roughly as many bytes as asked for, and returns the actual number. Damage in the log is listed for
+    /// repair, queue entries are corrected, and a damaged index is rebuilt.
     ///
     /// # Errors
     /// When a queue or the index cannot be checked or corrected. The next call continues after the failed step.
@@ -205,6 +205,7 @@ impl EntryCheck<'_> {
         {
             return Ok(());
         }
+        // The repair makes the cached entries outdated.
         *offsets = 0..0;
         queue.extend_to_record(offset, record)?;
         store.reader().rebuild(queue, offset).map(drop)

@@ -82,8 +82,8 @@ fn log_files(config: &StoreConfig, disk: &dyn Disk) -> Result<Vec<(i64, u64)>, S
     Ok(files)
 }
 
-/// Detects that all log files are shorter than the file size that the store would use with this configuration. Recovery
-/// would extend them. Returns the length of the longest file in that case, otherwise `None`.
+/// Returns the length of the longest log file, if even that one is shorter than the file size that the store would use
+/// with this configuration. Recovery would extend such files.
 ///
 /// # Errors
 /// When a folder cannot be listed.

@@ -66,9 +66,8 @@ const KEPT_TOPICS: [&str; 5] = [
     name::JOURNAL_TOPIC,
 ];
 
-/// System topics that hold delayed or transactional messages destined for other topics. Some of these messages may
-/// belong to a topic that is being deleted, so the deletion of such a topic must be recorded even if its own queues are
-/// empty.
+/// System topics that hold delayed or transactional messages destined for other topics. While they have messages, a
+/// topic's deletion must be recorded even if that topic has no queues, because some of the messages may be for it.
 const STAGING_TOPICS: [&str; 4] = [
     name::TIMER_TOPIC,
     name::SCHEDULE_TOPIC,
@@ -342,12 +341,11 @@ impl Store {
         }
         // The topic may have been created again and have new messages, so its queue offsets cannot simply be reset
         // to 0. Recompute them with dispatch paused (`skip_deleted_topic`) and appends blocked (`with_queue_offsets`).
-        // These two calls pass on the result of `recompute_next_offsets`, which is false if there are no messages to
-        // delete.
-        let recount =
+        // The result is false if there are no messages to delete.
+        let recompute =
             |offsets: &mut QueueOffsets| self.recompute_next_offsets(topic, below, offsets);
-        let recount = || self.log_store.with_queue_offsets(recount);
-        if !self.dispatcher.skip_deleted_topic(topic, below, recount)? {
+        let locked = || self.log_store.with_queue_offsets(recompute);
+        if !self.dispatcher.skip_deleted_topic(topic, below, locked)? {
             return Ok(());
         }
         // Flush the deletion's log record first. If a power cut lost that record after the queues were deleted, the
@@ -396,13 +394,10 @@ impl Store {
         Ok(has_messages)
     }
 
-    /// Records that the deletion begins, resets the offsets to 0, records where new messages start, and deletes the
-    /// files.
     fn delete_topics(&self, topics: &[&str]) -> Result<usize, StoreError> {
         let _one_at_a_time = self.deletion.lock();
         self.begin_deletion(topics)?;
-        // `forget_topic` resets the topic's queue offsets, and returns the log offset from which its messages are new.
-        // Those are not deleted.
+        // The log offset at which a topic's queue offsets restart separates its deleted messages from its new ones.
         let forget = |topic: &&str| self.log_store.forget_topic(topic);
         let below: Vec<_> = topics.iter().map(forget).collect();
         // Flush before recording these log offsets. Otherwise a power cut could shorten the log, and new messages would
@@ -519,7 +514,8 @@ impl Store {
     }
 }
 
-/// Keeps new messages from reusing the queue offsets of messages in the damaged ranges that recovery has found.
+/// Pads the queues that may have lost messages in damaged ranges of the log, so that new messages do not reuse their
+/// queue offsets.
 fn finish_queue_recovery(queues: &ConsumeQueues, log_store: &LogStore) -> Result<(), StoreError> {
     let damage_end = log_store
         .damage()

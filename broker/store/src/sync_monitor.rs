@@ -1,8 +1,8 @@
-//! Measures the fsyncs of the commit log, so that the broker can detect a slow or hung disk: how long running syncs are
-//! overdue, and how long recent ones took.
+//! Measures the fsyncs of the commit log, so that the broker can detect a slow or hung disk. It reports how long recent
+//! syncs took, and how far a running sync is past a deadline that depends on its size.
 //!
-//! The *wait* measures how long recent syncs have held up sends. The *recurring wait* is a similar figure that leaves
-//! out isolated stalls.
+//! The *wait* estimates how long syncs hold up a send that arrives at a random moment. It is the sum of the syncs'
+//! squared durations, divided by the length of the period. The *recurring wait* leaves out isolated slow syncs.
 //!
 //! Reading the results never waits for the disk. All times are monotonic, and come from the caller.
 
@@ -22,11 +22,11 @@ const MIN_WINDOW: Duration = Duration::from_secs(3);
 const MIN_SYNCS: u32 = 3;
 /// Older syncs are ignored, because the disk may have changed since.
 const MAX_AGE: Duration = Duration::from_secs(30);
-/// Up to this many stalls within `MAX_AGE` count as accidents, and are left out of the recurring wait.
+/// The recurring wait leaves out this many of the worst buckets, as accidents.
 const ACCIDENTAL_STALLS: usize = 2;
-/// The recurring wait is at most the longest sync of this last period, counted back from the end of the newest sync. So
-/// the figure falls as soon as the disk recovers.
-const LATEST: Duration = Duration::from_secs(1);
+/// The recurring wait is at most the longest sync within this time before the end of the newest one. So it falls as
+/// soon as the disk recovers.
+const LATEST_SYNCS_WINDOW: Duration = Duration::from_secs(1);
 /// A sync that was overdue for this long has stalled, whatever its size.
 const STALL: Duration = Duration::from_secs(1);
 
@@ -50,8 +50,7 @@ struct Bucket {
     total: Duration,
     min: Duration,
     max: Duration,
-    /// The sum of the squares of the durations, s². If sends arrive evenly, their total wait is proportional to this
-    /// sum.
+    /// The sum of the squares of the durations, s².
     squares: f64,
     has_stalled: bool,
 }
@@ -167,7 +166,8 @@ impl SyncMonitor {
         means.get(means.len() / 2).copied()
     }
 
-    /// Discards the times of the finished syncs, but keeps the buckets in which a sync has stalled.
+    /// Discards the times of the finished syncs, but keeps the buckets in which a sync has stalled, so that repeated
+    /// stalls still show in the recurring wait.
     pub fn reset_times(&self) {
         let buckets = &mut self.0.lock().buckets;
         buckets.retain(|bucket| bucket.has_stalled);
@@ -184,16 +184,16 @@ fn with_waits(times: SyncTimes, recent: &[&Bucket]) -> SyncTimes {
     let (start, end) = (recent[recent.len() - 1].start, recent[0].end);
     let mut squares = Vec::from_iter(recent.iter().map(|bucket| bucket.squares));
     squares.sort_by(|first, second| second.total_cmp(first));
-    let wait_without = |stalls, window: Duration| {
-        Duration::from_secs_f64(squares.iter().skip(stalls).sum::<f64>() / window.as_secs_f64())
+    let wait_without_worst = |count, window: Duration| {
+        Duration::from_secs_f64(squares.iter().skip(count).sum::<f64>() / window.as_secs_f64())
     };
     let latest = recent
         .iter()
-        .take_while(|bucket| bucket.end + LATEST >= end);
+        .take_while(|bucket| bucket.end + LATEST_SYNCS_WINDOW >= end);
     let longest_latest = latest.map(|bucket| bucket.max).max().unwrap_or_default();
     times.with_waits(
-        wait_without(0, (end - start).max(MIN_WINDOW)),
-        wait_without(ACCIDENTAL_STALLS, MAX_AGE).min(longest_latest),
+        wait_without_worst(0, (end - start).max(MIN_WINDOW)),
+        wait_without_worst(ACCIDENTAL_STALLS, MAX_AGE).min(longest_latest),
     )
 }
 

@@ -1,7 +1,7 @@
 //! Reads a record of the commit log. Checks that a record with the expected offset starts there, because entries of
 //! consume queues and of the key index may be wrong.
 //!
-//! `record_of_entry` serves readers of a queue. They know the record's length and the records that follow, so it can
+//! `record_of_entry` serves readers of a queue. It is given the record's length and the records that follow, so it can
 //! read ahead. `record_at` needs only a log offset, and takes the length from the record.
 
 use bytes::Bytes;
@@ -141,8 +141,8 @@ impl Reader {
     }
 
     /// Returns the record with the offset and length that a queue entry states; `None` if there is none or it is
-    /// damaged. `span` keeps the last bytes read between calls. `following` lists the records that the caller will read
-    /// next, for read-ahead.
+    /// damaged. `span` keeps the bytes that were read, for the next call. `following` lists the records that the caller
+    /// will read next, for read-ahead.
     pub(super) fn record_of_entry(
         &self,
         span: &mut Span,

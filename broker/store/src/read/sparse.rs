@@ -15,8 +15,9 @@ use crate::offset::PhysicalOffset;
 const MAX_GAP_BYTES: i64 = 4096;
 
 impl Reader {
-    /// Reads the records at these ascending log offsets and lengths, with `None` where there is no intact record. The
-    /// caller must validate each result with [`super::Reader::checked_record`].
+    /// Reads the records at these ascending log offsets and lengths, with `None` where there is no intact record. A
+    /// queue entry may point to the wrong record, so the caller must pass each result to
+    /// [`super::Reader::checked_record`].
     pub(crate) fn sparse_records(
         &self,
         extents: &[(PhysicalOffset, usize)],

@@ -7,16 +7,17 @@
 //! # Where the scan starts
 //!
 //! The checkpoint file states an offset up to which log and queues are on disk. Normally the scan starts 64 MiB before
-//! that offset. The margin is shortened if it would reach back beyond the last three log files. If the checkpoint was
-//! not written by mini-MQ, or if damage is known, the scan reads at least those three files.
+//! that offset. It starts later if those 64 MiB reach back beyond the last three log files. If the checkpoint was not
+//! written by mini-MQ, or if damage is known, the scan reads at least those three files.
 //!
 //! # The durable offset
 //!
-//! The log is believed to be on disk up to this offset. It is the largest of:
+//! The log is believed to be on disk up to this offset. After damage, the scan searches for the next intact record only
+//! below it. The durable offset is the largest of:
 //!
 //! * The checkpoint's flushed offset, which is written after the sync.
 //! * The end of the last record with a queue entry. With `SYNC_FLUSH`, only flushed records get entries. With
-//!   `ASYNC_FLUSH` this end may be too large, which only costs a futile search for records in the lost range.
+//!   `ASYNC_FLUSH` the log on disk may end earlier, which only costs a futile search.
 //! * The start of the last file whose first record is intact, because files are filled one after the other.
 //!
 //! # What the scan finds
@@ -25,8 +26,7 @@
 //! * A *torn tail*, an incomplete write that the crash explains (see `tail`): the log ends here, and later records are
 //!   moved to the folder `cut/`.
 //! * Other damage, followed by an intact record: a *hole*. It is reported and never served. The scan continues at the
-//!   end that the damaged record's header states. Below the durable offset, it may also search for the next intact
-//!   record.
+//!   end that the damaged record's header states. If that end is doubtful, it searches for the next intact record.
 //! * Other damage with nothing after it: the log ends here. If the log is known to have been longer, the missing part
 //!   is a *lost end*.
 //! * A *stale* record, left behind when a RocketMQ broker truncated the log without erasing it. It looks intact, but it
@@ -87,8 +87,8 @@ impl RecoveryProgress {
 /// agree with the log, in this order:
 ///
 /// 1. `load` reads it from disk.
-/// 2. `needed_from` returns the log offset of the first record that the data lacks. `rewind` moves the data back to
-///    that offset, or further back after a crash.
+/// 2. `needed_from` returns the log offset of the first record that the data lacks. `rewind` sets aside the entries
+///    from that offset on, or from an earlier one after a crash.
 /// 3. The log is scanned. `see` observes each intact record, and `accept` adds those from the rewound offset on, unless
 ///    `is_deleted` excludes them.
 /// 4. On a replicated store, `undo_deletions` undoes the topic deletions whose records the log has lost. Then
@@ -112,8 +112,8 @@ pub trait Derived {
     /// The largest end (offset + size) of a record with a queue entry on disk; 0 without entries. Fillers do not count.
     fn largest_end(&self) -> PhysicalOffset;
 
-    /// The first record that the queues lack. Records from there on must be passed to [`Derived::accept`] again.
-    /// Without any queues this is the start of the log.
+    /// The log offset of the first record that the queues lack. Records from there on must be passed to
+    /// [`Derived::accept`] again. Without any queues this is the start of the log.
     fn needed_from(&mut self, log_min: PhysicalOffset) -> PhysicalOffset;
 
     /// Called before the records from `from` on are replayed through [`Derived::accept`]. Their existing entries are
@@ -156,8 +156,8 @@ pub trait Derived {
     /// When it cannot be written.
     fn accept(&mut self, record: &DispatchRecord<'_>) -> Result<(), StoreError>;
 
-    /// Undoes the topic deletions that the broker recorded in the log after `end`, because those records are lost.
-    /// Returns whether there were any. All records must then be passed to [`Derived::accept`] again.
+    /// Undoes the topic deletions whose journal records are lost, because they lay after `end`, the log's recovered
+    /// end. Returns whether there were any. All records must then be passed to [`Derived::accept`] again.
     ///
     /// # Errors
     /// When the queues of these topics cannot be removed.

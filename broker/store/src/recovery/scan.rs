@@ -37,7 +37,7 @@ use crate::dispatch_record::DispatchRecord;
 use crate::error::StoreError;
 use crate::offset::PhysicalOffset;
 
-/// This many files at the end of the log are scanned, unless the checkpoint shows that they were flushed.
+/// At least this many files at the end of the log are scanned, unless the scan can start near the checkpoint.
 const TAIL_FILES_TO_SCAN: usize = 3;
 /// This many bytes before the checkpointed offset are scanned anyway. Readers and the scrub check older data.
 const RECHECKED_BYTES: i64 = 64 << 20;
@@ -120,8 +120,8 @@ impl Scan<'_> {
         }
     }
 
-    /// Scans the whole log and passes all records to `derived`. Used if queues turn out to need a rebuild after `run`.
-    /// `durable` is the durable offset that `run` has reported.
+    /// Scans the whole log and passes all records to `derived`. The caller uses this after `run`, if it has undone a
+    /// topic's deletion or if `lacks_records` is true. `durable` is the durable offset that `run` has reported.
     pub(crate) fn run_all(
         &self,
         durable: i64,
@@ -133,8 +133,8 @@ impl Scan<'_> {
             .map_or_else(|| full_scan_error(self), Ok)
     }
 
-    /// Whether any queue lacks entries for its last messages in the log. `seen` has the next offsets according to the
-    /// scan. This happens if a wrong entry pointed beyond the log's end and was dropped, although its record exists.
+    /// Whether any queue lacks entries for its last messages in the log. This happens if a damaged entry pointed beyond
+    /// the log's end, so that truncation has removed it. `seen` has the next offsets according to the scan.
     pub(crate) fn lacks_records(&self, seen: &QueueOffsets, derived: &dyn Derived) -> bool {
         let mut consume_queue_ends = QueueOffsets::default();
         derived.next_offsets(&mut |topic, queue_id, next| {
@@ -270,8 +270,8 @@ impl Scan<'_> {
     }
 
     /// The start of the first file to scan. The scan must include the last `TAIL_FILES_TO_SCAN` used files, and the
-    /// file that contains `needed_from` or `max_end`, whichever is lower. After a crash it must also include the file
-    /// that the checkpoint points to.
+    /// file that contains `needed_from` or `max_end`, whichever is lower. After a crash it must also include all that
+    /// the checkpoint does not show to be on disk.
     fn first_file_to_scan(&self, needed_from: i64) -> i64 {
         // Files that were created in advance and are still empty do not count.
         let used = |file: &Arc<LogFile>| self.store_timestamp_at(file.base).is_some();
@@ -342,11 +342,11 @@ impl Scan<'_> {
     /// RocketMQ's rule for where to start: the last file whose first record is older than the last flush of log and
     /// queues.
     fn start_by_time(&self) -> i64 {
-        let times = self
+        let last_flush_ms = self
             .checkpoint
             .physic_timestamp
             .min(self.checkpoint.logics_timestamp);
-        let mut flushed_until_ms = (times - CHECKPOINT_MARGIN_MS).max(0);
+        let mut flushed_until_ms = (last_flush_ms - CHECKPOINT_MARGIN_MS).max(0);
         if self.config.message_index_enable && self.config.message_index_safe {
             flushed_until_ms = flushed_until_ms.min(self.checkpoint.index_timestamp);
         }
@@ -453,7 +453,7 @@ impl Pass<'_, '_> {
                 return Ok(Some(DIVERGED_REASON.into()));
             }
             if let Some(range) = self.scan.known_hole_at(at, self.end_of_files) {
-                // A range that starts before the scan's start is already listed as damaged.
+                // Do not list the hole twice: `gaps_below` has the files that are missing before `start`.
                 if range.from.get() >= start {
                     let (to, reason) = (range.to.get(), range.reason.clone());
                     self.suspects.push(Suspect::without_record(at, to, reason));
@@ -530,7 +530,6 @@ impl Pass<'_, '_> {
                         at, end, reason,
                     )));
                 }
-                // Before `dispatch_from`, a record must already have its queue entry.
                 self.derived.see(&record)?;
                 let is_topic_deleted = self.derived.is_deleted(&record);
                 let should_dispatch = at >= self.dispatch_from;

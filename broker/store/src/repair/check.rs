@@ -2,10 +2,10 @@
 //! lose data at any time. The `DamageList` holds the damaged ranges, called *parts*. For each part, the broker fetches
 //! intact bytes from another member of its set and calls `repair`. If it gets none, it calls `give_up`.
 //!
-//! What these two functions do depends on when the part was found:
+//! What `repair` and `give_up` do depends on when the part was found:
 //!
-//! - While the store was open (`Waiting`). The consume queues have its entries, so it is repaired in place. If given
-//!   up, it becomes `Skipped`, and is tried again after a restart.
+//! - While the store was open (`Waiting`). The consume queues have entries for its records, so it is repaired in place.
+//!   If given up, it becomes `Skipped`, and is tried again after a restart.
 //! - By recovery (`Unrepaired`). The queues were built without it, so a repair takes effect only when the store is
 //!   reopened. If given up, it becomes `GivenUp`, which is final.
 //! - By recovery, which truncated the log there (`LostEnd`). If given up, it is removed from the list, and a file is

@@ -4,9 +4,9 @@ use crate::config::StoreRole;
 use crate::error::StoreError;
 use crate::store::Store;
 
-/// The end of the log as recovery has found it, when acknowledged records may be missing after it. Recovery cannot be
-/// sure, because damage of the last records can look like an incomplete write, or leave no trace at all. Another member
-/// may still have those records.
+/// A recovered end of the log, after which acknowledged records may be missing. Recovery cannot be sure, because damage
+/// of the last records can look like an incomplete write, or leave no trace at all. Another member may still have those
+/// records.
 #[derive(Clone, Copy, Debug)]
 pub struct DoubtfulEnd {
     /// The log offset of the recovered end.
@@ -16,8 +16,8 @@ pub struct DoubtfulEnd {
 }
 
 impl DoubtfulEnd {
-    /// Returns the end that recovery has found, if records may be missing after it. Returns `None` if the store is
-    /// already known to lack messages.
+    /// Returns `None` if no record can be missing after the recovered end. Also returns `None` if the store is already
+    /// marked as incomplete, because there is then no doubt to settle.
     #[must_use]
     pub fn of(store: &Store, role: StoreRole) -> Option<Self> {
         let log_store = store.log_store();
@@ -42,8 +42,8 @@ impl DoubtfulEnd {
     }
 }
 
-/// A master starts a new epoch at startup. This removes that epoch if nothing was appended in it. The caller must then
-/// close the store.
+/// Removes the epoch that a master has begun at startup, if nothing was appended in it. The caller must then close the
+/// store.
 ///
 /// If the epoch stayed, records that a repair restores at the end of the log would belong to the new epoch, while a
 /// slave has the same records in the old epoch. The slave would conclude that the logs diverge, and truncate its

@@ -29,7 +29,7 @@ use crate::offset::PhysicalOffset;
 use crate::signal::Signal;
 
 const MAX_FILES_PER_ROUND: usize = 10;
-/// Number of rounds that delete expired files after [`Cleaner::clean_now`].
+/// After [`Cleaner::clean_now`], this many rounds delete expired files even outside the hours of `deleteWhen`.
 const MANUAL_ROUNDS: u32 = 20;
 const FIRST_ROUND_DELAY: Duration = Duration::from_secs(60);
 const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -43,7 +43,7 @@ pub struct CleanReport {
     pub index_files: usize,
 }
 
-/// Decides the age of log files in place of the store's clock, which may be wrong.
+/// Lets the broker supply the ages of log files, because the store's clock may be wrong.
 #[doc(hidden)]
 pub trait FileAges: Send + Sync {
     /// The age of the file that covers these log offsets and was last written at `modified_ms`. `None` if the age is
@@ -177,7 +177,7 @@ impl Cleaner {
         self.is_held_back.load(Ordering::Acquire)
     }
 
-    /// Without [`Cleaner::keep_from`], the log would have been deleted below this offset.
+    /// The offset below which retention would have deleted the log, when [`Cleaner::keep_from`] last held it back.
     #[must_use]
     pub fn wants_to_delete(&self) -> PhysicalOffset {
         PhysicalOffset(self.deletable_below.load(Ordering::Acquire))
@@ -317,7 +317,7 @@ impl Cleaner {
     /// How many log files have to be deleted, whatever their age, to bring the disks back to the threshold for early
     /// deletion. This is computed in advance, not measured after each deletion, because the space of a deleted file is
     /// free only when its last reader has finished.
-    fn files_above_limit(&self) -> usize {
+    fn early_deletion_count(&self) -> usize {
         let settings = self.settings();
         if !settings.may_delete_early {
             return 0;
@@ -332,8 +332,9 @@ impl Cleaner {
     pub fn round(&self) -> CleanReport {
         let verdict = self.check_disks();
         let mut report = CleanReport::default();
+        // Expired files are deleted only if space is short, at the configured hours, or on command.
         if verdict.space || self.is_deletion_hour() || self.take_manual_round() {
-            report.log_files = self.delete_log_files(self.files_above_limit());
+            report.log_files = self.delete_log_files(self.early_deletion_count());
         }
         if let Err(error) = self.clean_queues_and_index(&mut report) {
             tracing::error!(%error, "old queue or index files cannot be deleted");
@@ -356,13 +357,13 @@ impl Cleaner {
             .is_ok()
     }
 
-    /// Deletes the oldest log files that are expired, and the first `forced_count` files at any age. Returns how many
+    /// Deletes the oldest log files that are expired, and the first `early_count` files at any age. Returns how many
     /// were deleted.
-    fn delete_log_files(&self, forced_count: usize) -> usize {
+    fn delete_log_files(&self, early_count: usize) -> usize {
         let mut deleted = 0;
         while deleted < MAX_FILES_PER_ROUND {
             let is_expired = self.is_expired(self.log.min_offset());
-            if deleted >= forced_count && !is_expired {
+            if deleted >= early_count && !is_expired {
                 break;
             }
             let second_file_start = self.log.next_file_start(self.log.min_offset());
@@ -375,7 +376,7 @@ impl Cleaner {
                 for file in deleted..MAX_FILES_PER_ROUND {
                     let next = self.log.next_file_start(deletable_below);
                     if next <= self.log.max_offset()
-                        && (file < forced_count || self.is_expired(deletable_below))
+                        && (file < early_count || self.is_expired(deletable_below))
                     {
                         deletable_below = next;
                     }
@@ -442,6 +443,7 @@ impl Cleaner {
         if log_min <= *cleaned_to {
             return Ok(());
         }
+        // Forget the deleted topics whose messages have all expired.
         self.queues.prune_deletions(log_min);
         let mut last_disk_check = Instant::now();
         for queue in self.queues.all() {

@@ -3,7 +3,7 @@
 
 use crate::config::StoreConfig;
 
-/// The warning starts this many percentage points below a threshold.
+/// The operator is warned this many percentage points before a threshold is reached.
 const WARNING_MARGIN: u64 = 10;
 /// A threshold that can never be exceeded.
 const NO_LIMIT: u64 = 100;

@@ -2,8 +2,8 @@
 //! allows it. A *finding* is one problem that verification reports.
 //!
 //! [`StoreReader::open`] determines the sizes of the files from their names and lengths, so no configuration is needed.
-//! [`StoreReader::for_each_record`] returns every intact record. [`StoreReader::verify`] checks every record of the
-//! log, compares queues and index with it, and reports what a broker's next recovery would truncate, mark as damaged or
+//! [`StoreReader::for_each_record`] visits every intact record. [`StoreReader::verify`] checks every record of the log,
+//! compares queues and index with it, and reports what a broker's next recovery would truncate, mark as damaged or
 //! rebuild.
 //!
 //! Nothing is written: files are opened for reading only, and the `lock` file is only queried.
@@ -57,8 +57,8 @@ pub struct ReaderOptions {
     pub commit_log_folders: Vec<PathBuf>,
     /// Known sizes. Those that are `None` are determined from the files.
     pub sizes: StoreSizes,
-    /// The broker's `messageDelayLevel`. Used only to show a delayed message's expected delivery time in a finding. A
-    /// queue entry causes no finding just because it was written with other delay levels.
+    /// The broker's `messageDelayLevel`. Used only to show a delayed message's expected delivery time in a finding.
+    /// Queue entries that were written with other delay levels are accepted.
     pub message_delay_level: String,
     /// Maximum number of findings that are kept. All are counted.
     pub most_findings: usize,
@@ -307,8 +307,8 @@ impl StoreReader {
             clean: self.clean,
             delay_levels: &self.delay_levels,
             max_end: i64::MAX,
-            // Without a flushed offset, RocketMQ has used the store last, so the list of damaged ranges may be
-            // outdated.
+            // If the checkpoint has no flushed offset, RocketMQ has used the store last, so the list of damaged ranges
+            // may be outdated.
             known_damage: match self.checkpoint.flushed_offset {
                 Some(_) => {
                     let bytes = std::fs::read(self.root.join(DAMAGED)).unwrap_or_default();

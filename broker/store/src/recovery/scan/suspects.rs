@@ -62,7 +62,7 @@ impl Pass<'_, '_> {
         let magic = read_i32(self.scanner.peek(at, BLANK_LEN)?, MAGIC_AT);
         // Assume that the record ends with the next seal, and test whether it is intact with that size.
         if matches!(magic, Some(MAGIC_V1 | MAGIC_V2))
-            && let Some(end) = self.end_of_next_checksum(at)?
+            && let Some(end) = self.end_of_next_seal(at)?
         {
             let mut corrected = self.scanner.peek(at, (end - at) as usize)?.to_vec();
             corrected.splice(..size_of::<i32>(), ((end - at) as i32).to_be_bytes());
@@ -93,7 +93,8 @@ impl Pass<'_, '_> {
         Ok(is_torn)
     }
 
-    /// Whether the damaged range is all zeros within one of the disk sectors that it touches, as after a lost write.
+    /// Whether the damaged range touches a disk sector of zeros, as after a lost write. Bytes before the range's start
+    /// are ignored.
     fn has_sector_of_zeros(&mut self, suspect: &Suspect) -> Result<bool, StoreError> {
         let file_size = self.scan.config.mapped_file_size_commit_log as i64;
         let mut at = suspect.range.from.get();
@@ -113,9 +114,9 @@ impl Pass<'_, '_> {
         Ok(false)
     }
 
-    /// The end of the next seal, which locates the end of a record whose length fields are damaged. The seal is written
-    /// last, so that record was complete.
-    fn end_of_next_checksum(&mut self, at: i64) -> Result<Option<i64>, StoreError> {
+    /// The next seal locates the end of a record whose length fields are damaged. The seal is written last, so that
+    /// record was complete.
+    fn end_of_next_seal(&mut self, at: i64) -> Result<Option<i64>, StoreError> {
         let bytes = self.scanner.peek(at, LONGEST_RECORD)?;
         let len = memchr::memmem::find(bytes, name::SEAL.as_bytes()).map(|start| start + SEAL_LEN);
         let is_complete = |len: &usize| bytes.get(len - 1) == Some(&PAIR_SEPARATOR);
@@ -184,9 +185,8 @@ impl Pass<'_, '_> {
         let (queues, last_stored) = (&self.queues, self.last_store_timestamp);
         let is_current = |record: &RecordRef<'_>| !is_stale(record, queues, last_stored);
         // The search finds *chains* of adjacent records, but a chain may be an imitation inside a message body. A chain
-        // is real if a queue entry points into it, or if it ends exactly where known damage begins, since known damage
-        // begins at a real record boundary. Only this second test can prove the records between two damaged ranges if
-        // their queues are lost.
+        // is real if a queue entry points into it. It is also real if it ends exactly where known damage begins, since
+        // that is a real record boundary. This second test works even if the consume queues are lost.
         let is_real = |chain: Range<PhysicalOffset>| {
             let mut known_damage = self.scan.known_damage.iter();
             Ok(known_damage.any(|part| part.range.from == chain.end)
@@ -205,8 +205,8 @@ impl Pass<'_, '_> {
     }
 
     /// The end of the last completely written record at or after the damage at `from`. A message body that looks like a
-    /// record may give a false positive. That is harmless, because the result only decides whether to keep a copy of
-    /// the truncated bytes or raise an alarm.
+    /// record may give a false positive. That is harmless, because the result only decides whether the truncated bytes
+    /// are saved and reported as lost.
     pub(super) fn end_of_complete_records(&mut self, from: i64) -> Result<Option<i64>, StoreError> {
         // Allow for the longest possible record, because `maxMessageSize` may have been higher when it was written.
         let max_gap = TRAILING_SEARCH_BYTES + LONGEST_RECORD as i64;
@@ -226,7 +226,7 @@ impl Pass<'_, '_> {
             .filter(|first| !first.bytes.is_empty())
         {
             Some(damaged) => Ok(damaged.is_complete().then_some(damaged.range.to.get())),
-            None => self.end_of_next_checksum(from),
+            None => self.end_of_next_seal(from),
         }
     }
 
@@ -262,8 +262,8 @@ impl Pass<'_, '_> {
 }
 
 /// Called when an intact record was found: the suspects before it are holes in the middle of the log. Moves them to
-/// `damaged`, and keeps their queue offsets in use. `dispatch` says whether the scan is rebuilding the consume queues
-/// for this part of the log.
+/// `damaged`, and keeps new messages from reusing their queue offsets. `dispatch` says whether the scan is rebuilding
+/// the consume queues for this part of the log.
 pub(super) fn confirm_holes(
     suspects: &mut Vec<Suspect>,
     damaged: &mut Vec<DamagedRange>,
