@@ -230,24 +230,24 @@ pub fn attach_archive(store: &Store, archive: Arc<dyn Archive>) {
     store.reader().archive.get_or_init(|| archive);
 }
 
-/// Whether a topic was deleted after log offset `at`. Unlike [`Store::is_deleted`], this is false if the topic's local
-/// messages were only replaced by a restore from the archive.
+/// Whether a topic was deleted after log offset `at`. A restore from the archive also deletes the topic's local
+/// messages. [`Store::is_deleted`] counts that as a deletion, but this function does not.
 #[must_use]
 pub fn is_topic_deleted(store: &Store, topic: &str, at: PhysicalOffset) -> bool {
     let archive = store.reader().archive.get();
     store.is_deleted(topic, at) && !archive.is_some_and(|archive| archive.replaces(topic, at.get()))
 }
 
-/// The log offset at which a topic was last deleted. It is known only while the log starts before that offset. Never
-/// waits for the disk.
+/// The log offset at which a topic was last deleted. The store forgets it once retention has deleted the log up to
+/// there. Never waits for the disk.
 #[must_use]
 pub fn topic_deleted_at(store: &Store, topic: &str) -> Option<i64> {
     let below = store.queues().deleted_below(topic)?;
     (below > 0 && is_topic_deleted(store, topic, PhysicalOffset(below - 1))).then_some(below)
 }
 
-/// Whether the log may once have been longer than it was at this start. That is so if the store comes from a backup, if
-/// it has had a crash of unknown kind, or if the power has failed while it ran without `SYNC_FLUSH`.
+/// Whether the log may have lost its last records before this start. That is so if the store comes from a backup, if
+/// the power has failed while it ran without `SYNC_FLUSH`, or if it has crashed and cannot rule out a power cut.
 #[must_use]
 pub fn may_have_lost_its_end(store: &Store) -> bool {
     store.log_store().last_run.may_have_lost_end()
@@ -260,7 +260,8 @@ impl<'a> TieredQueue<'a> {
     }
 }
 
-/// Makes the store append nothing but journal records while `is_up` is set.
+/// Installs the *fence*, which keeps messages out of the log while a cluster at a second site takes over. While the
+/// flag `is_up` is set, the store appends only journal records.
 pub fn install_fence(store: &Store, is_up: Arc<std::sync::atomic::AtomicBool>, refusal: Refusal) {
     store.log_store().gate().install_fence(is_up, refusal);
 }

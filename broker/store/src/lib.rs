@@ -40,7 +40,7 @@
 //! | `checkpoint` | records how far log, queues and index are on disk |
 //! | `small_file` | reads and replaces the small files in the root folder |
 //! | `io` | the disk: the real one, and a simulated one whose power can be cut |
-//! | `region` | files mapped into memory; this, `heap` and `io::linux` have all `unsafe` code |
+//! | `region` | files mapped into memory; only this, `heap` and `io::linux` have `unsafe` code |
 //! | **Basics** | |
 //! | `gate` | admission control: whether the store accepts messages |
 //! | `dispatch_record` | the data of a record that consume queues and index need |

@@ -71,7 +71,8 @@ impl LogStore {
     /// records that they lack, and truncates them at the log's end.
     ///
     /// # Errors
-    /// Nothing was changed if the store is locked, or if the configuration does not fit the files.
+    /// If the store is locked, the configuration does not fit the files, or recovery fails. In the first two cases
+    /// nothing was changed.
     pub fn open(
         config: &StoreConfig,
         disk: Arc<dyn Disk>,
@@ -119,7 +120,7 @@ impl LogStore {
         &self.appender
     }
 
-    /// As [`LogStore::append`], but does not notify the threads that follow the log, because notifying may take a
+    /// Appends a producer's messages without notifying the threads that follow the log, because notifying may take a
     /// system call. The caller must call [`LogStore::tell_followers`] soon, even after an error. If the result is
     /// [`Appended::Waiting`], those threads were already notified of the messages that have outcomes.
     pub fn append_untold(
@@ -137,8 +138,8 @@ impl LogStore {
         self.log.notify_appended();
     }
 
-    /// As [`LogStore::append_as`], but waits on this thread while there is no room, for at most the time limit for a
-    /// new file.
+    /// As [`LogStore::append_as`], but waits on this thread while there is no room. After `next_file_timeout`, the
+    /// remaining messages are refused.
     pub fn append_blocking_as(
         &self,
         author: Author<'_>,
@@ -328,8 +329,8 @@ impl LogStore {
         self.epochs().ok_or(StoreError::Closed)
     }
 
-    /// Clears the saved high watermark (`shown`), above which a startup hides messages from consumers. Called once
-    /// consumers may see everything in the queues.
+    /// Clears `EpochsContent::shown`, the log offset from which a startup hides messages from consumers because the
+    /// slaves lacked them. Called once consumers may see everything in the queues.
     ///
     /// # Errors
     /// When the file `epochs` cannot be written.
@@ -340,8 +341,8 @@ impl LogStore {
         }
     }
 
-    /// Records that the log has caught up with a master, so it no longer lacks messages that a power cut may have
-    /// removed.
+    /// Clears the mark that the log may lack acknowledged messages, as it may after a power cut. A slave calls this
+    /// once it has caught up, and a master once it serves again.
     ///
     /// # Errors
     /// When the file `epochs` cannot be written.

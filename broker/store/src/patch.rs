@@ -44,9 +44,9 @@ pub fn lost_journal_end(store: &Store) -> Option<Range<i64>> {
         .queues()
         .get(JOURNAL_TOPIC, 0)
         .map_or(0, |queue| queue.physical_end());
-    // After a crash, a queue entry may point to a record that never reached the disk, and the log just ends in zeros
-    // before it. Such a record is no loss. So a record counts as lost only if the shutdown was clean, if recovery had
-    // to truncate data, or if the record lies within the recovered log.
+    // Source 1 needs a check. After a crash, a queue entry may point to a record that never reached the disk, which is
+    // no loss. So the record counts only if the shutdown was clean, if recovery had to truncate data, or if the record
+    // lies within the recovered log.
     let is_loss = |log_range: &Range<i64>| {
         report.clean || report.cut.is_some() || log_range.end <= report.end.get()
     };
@@ -63,13 +63,13 @@ pub fn lost_journal_end(store: &Store) -> Option<Range<i64>> {
     let flushed_candidates = truncated
         .chain(dropped_from_queue)
         .filter(|log_range| log_range.end <= pre_recovery.flushed);
-    // A candidate that ends earlier than the journal's consume queue is not the last record. An equal end counts,
+    // A candidate is not the last record if the journal's consume queue points to a later one. An equal end counts,
     // because a damaged record keeps its queue entry.
     let may_be_last_record = |log_range: &Range<i64>| {
         log_range.end >= queue_end && log_range.start >= store.log().min_offset().get()
     };
-    let damaged = store.log_store().damage().ranges();
-    let damaged = damaged
+    let damaged_ranges = store.log_store().damage().ranges();
+    let with_journal_topic = damaged_ranges
         .iter()
         .map(DamagedRange::log_range)
         .filter(|log_range| {
@@ -78,7 +78,7 @@ pub fn lost_journal_end(store: &Store) -> Option<Range<i64>> {
     flushed_candidates
         .chain(pre_recovery.last_damaged_record.clone())
         .filter(may_be_last_record)
-        .chain(damaged)
+        .chain(with_journal_topic)
         .max_by_key(|log_range| log_range.start)
 }
 

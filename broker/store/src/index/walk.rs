@@ -1,6 +1,6 @@
 //! Reads and checks all entries of a key-index file in order, for tools that read a store without opening it.
 //!
-//! A file does not state its geometry, so this module can also infer it.
+//! A file does not state how many slots and entries it has (its geometry), so this module can also infer that.
 
 use std::path::{Path, PathBuf};
 
@@ -21,8 +21,8 @@ pub(crate) struct NumberedEntry {
 /// Reads a part of a file: path, offset, maximum length.
 pub(crate) type ReadFn<'a> = &'a dyn Fn(&Path, u64, usize) -> Result<Vec<u8>, StoreError>;
 
-/// Iterates over a file's entries, as many as its header states. On the way it rebuilds the slots in `chain_heads`, and
-/// checks each entry's link against them. An inconsistent link does not stop `next`; `finish` reports it afterwards.
+/// Iterates over a file's entries, as many as its header states. Each entry must link to the previous entry of the same
+/// hash slot. A wrong link does not stop `next`; `finish` reports it afterwards.
 #[derive(Debug)]
 pub(crate) struct IndexEntries {
     path: PathBuf,
@@ -31,7 +31,7 @@ pub(crate) struct IndexEntries {
     next_number: u32,
     buffer: Vec<u8>,
     first_buffered_number: u32,
-    /// The newest entry of each chain, among those read so far.
+    /// For each slot, the newest entry of its chain among those read so far.
     chain_heads: Vec<u32>,
     problem: Option<String>,
 }
@@ -148,7 +148,7 @@ impl IndexEntries {
     }
 }
 
-const DEFAULT_SIZES: (u32, u32) = (5_000_000, 20_000_000);
+const DEFAULT_GEOMETRY: (u32, u32) = (5_000_000, 20_000_000);
 /// Inferring the geometry reads the whole file, so it is done only up to this length. A longer file must have the
 /// default geometry.
 const MAX_INFERENCE_FILE_LEN: u64 = 256 << 20;
@@ -162,8 +162,8 @@ pub(crate) fn find_index_sizes(
     len: u64,
     read: impl FnOnce() -> Option<Vec<u8>>,
 ) -> Option<(u32, u32)> {
-    if len == index_len(DEFAULT_SIZES) {
-        return Some(DEFAULT_SIZES);
+    if len == index_len(DEFAULT_GEOMETRY) {
+        return Some(DEFAULT_GEOMETRY);
     }
     (len <= MAX_INFERENCE_FILE_LEN)
         .then(|| infer_geometry(&read()?))

@@ -299,8 +299,8 @@ impl DiskFile for RealFile {
                  calls, which is a little slower than on ext4 or XFS"
             );
         });
-        // Fail if the file system does not support shared mappings at all. On such a file system, the private mapping
-        // below would not show what `save` writes to the file.
+        // Fail if shared mappings are not supported at all, because the private mapping would then not show what `save`
+        // writes to the file.
         drop(map_file(&self.0, len)?);
         let file = self.0.try_clone()?;
         let save = move |bytes: &[u8], at: usize| file.write_all_at(bytes, at as u64);

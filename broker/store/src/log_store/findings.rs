@@ -1,4 +1,5 @@
-//! Persists the data loss that recovery has found, before the bytes after the end of the commit log are erased.
+//! Persists the data loss that recovery has found. This must precede the truncation of the log, which erases the
+//! evidence.
 //!
 //! A replicated store adds lost ranges to its `DamageList`, for repair from another broker. A standalone store accepts
 //! them as lost. If it has lost the start or the end of its log, it raises an *alarm*: it creates a *quarantine file*
@@ -87,6 +88,7 @@ pub(super) fn record_findings(
     if let Some(lost) = unrecoverable {
         refuse_unreadable_end(scan, lost)?;
     }
+    // If this log may now lack acknowledged messages, the file `epochs` must no longer say that it has them all.
     if (truncates_intact_records || unrecoverable.is_some())
         && epochs.content().is_some_and(|content| content.intact)
     {
@@ -106,8 +108,8 @@ pub(super) fn record_findings(
     // A copy of the kind `Stranded` is the alarm. It is raised if acknowledged records may be gone:
     //
     // - The end is lost, and no replica has it.
-    // - Recovery truncates intact records under the rule `ZerosFrom`. That rule assumes that a torn tail begins at a
-    //   sector of zeros, although the records after that sector may have been flushed and acknowledged.
+    // - Recovery truncates intact records because a sector of zeros precedes them (`ZerosFrom`). The zeros only suggest
+    //   a torn tail, so these records may have been flushed and acknowledged.
     if unrecoverable.is_some()
         || truncates_intact_records && matches!(scan.tail.torn, TornWrites::ZerosFrom(_))
     {
@@ -138,8 +140,8 @@ pub(super) fn record_findings(
     }
 }
 
-/// If the log is known to have been longer than its recovered end, the missing range. A torn tail does not count, nor
-/// does what a slave truncates on purpose.
+/// The range that is missing at the end of the log, if the log is known to have been longer. A torn tail does not
+/// count, nor does what a slave truncates on purpose.
 fn lost_end(scan: &Scan<'_>, scanned: &ScanResult, damage: &DamageList) -> Option<Range<i64>> {
     // A checkpoint without a flushed offset was written by RocketMQ. RocketMQ moves the end of a log back without
     // erasing the later records, so trailing records prove no loss.
@@ -147,8 +149,8 @@ fn lost_end(scan: &Scan<'_>, scanned: &ScanResult, damage: &DamageList) -> Optio
     let trailing = scanned.trailing;
     let trailing_end = trailing.records_end.filter(|_| !trailing.is_torn_tail);
     let awaiting_repair_end = damage.undecided().last().map(|part| part.log_range().end);
-    // The log reached at least the largest of three offsets: `safe_offset`, below which the crash can have lost
-    // nothing; the end of the trailing records; and the end of the last range that awaits repair.
+    // The log once reached at least the largest of three offsets: `safe_offset`, up to which it should have survived
+    // the last stop; the end of the trailing records; and the end of the last range that awaits repair.
     let former_end = scan
         .tail
         .safe_offset

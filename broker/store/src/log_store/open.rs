@@ -2,9 +2,9 @@
 //! crash) and `epochs`; open the log files; recover; remove what follows the end of the log; sync; create `abort`;
 //! start the threads.
 //!
-//! Recovery dispatches the whole log, including records that were hidden from consumers because the slaves lacked them.
-//! Afterwards the queues no longer show how far consumers may have read. That offset, the *high watermark*, is
-//! therefore noted before the scan, and a replicated store saves it in `epochs`.
+//! A running store dispatches only the records that its broker set has confirmed, but recovery dispatches the others
+//! too. The offset at which dispatch had stopped, the *high watermark*, is therefore noted before the scan. A
+//! replicated store saves it in `epochs`, so that the unconfirmed records stay hidden from consumers.
 
 use std::any::Any;
 use std::path::{Path, PathBuf};
@@ -235,9 +235,9 @@ fn scan_log(
     progress: &mut dyn FnMut(RecoveryProgress),
 ) -> Result<ScanResult, StoreError> {
     let mut scanned = scan.run(derived, progress)?;
-    // A topic's queues may have been deleted although the log has lost the record of that deletion. The other replicas
-    // may never have seen that record, so restore the queues. If replication brings the record back, it deletes the
-    // topic again.
+    // The log may have lost the record of a topic's deletion after the queues were deleted. The other replicas may
+    // never have seen that record, so restore the queues. If replication brings the record back, it deletes the topic
+    // again.
     if has_replicas(epochs) && derived.undo_deletions(scanned.report.end, &scan.checkpoint)? {
         tracing::warn!("the log has lost the deletion of a topic: rebuilding the topic's queues");
         scanned = scan.run_all(scanned.report.durable.get(), derived, progress)?;
@@ -349,8 +349,8 @@ fn start(
 
 /// Records this start in the file `epochs`, which only a replicated store has. Returns the file's previous content.
 ///
-/// - A slave that has not truncated its log saves only the high watermark. On a full disk it starts anyway, and writes
-///   the value with the next change.
+/// - A slave that has not truncated its log saves only the high watermark. On a full disk it starts anyway, and the
+///   value is saved when the file is next written.
 /// - A master, or a slave after a truncation, has more to save, and does not start if the write fails.
 fn update_epochs(
     config: &StoreConfig,
@@ -394,9 +394,9 @@ fn open_checkpoint(
     // Queue entries from `dispatched_from` on were rewritten, and are not on disk before the next flush.
     checkpoint.reset_after_recovery(end, recovered.scanned.dispatched_from);
     checkpoint.raise_confirmed(recovered.confirmed.min(end));
-    // Write the file at once in three cases. The first is that the file has an offset beyond the log's end. If that
-    // offset stayed, a later recovery would count new records below it as flushed, as confirmed, or as records of a
-    // deleted queue.
+    // Write the file at once in three cases. The first is an offset beyond the log's end. A later recovery would trust
+    // it, and take the new records below it for flushed, dispatched or confirmed. Below `entered_offset`, it would take
+    // a record without a queue for one of a deleted topic.
     let is_too_high = [
         old_checkpoint.flushed_offset,
         old_checkpoint.dispatched_offset,

@@ -31,8 +31,8 @@ pub trait Archive: Debug + Send + Sync {
     /// The range of a queue's offsets in the archive, which may have gaps. Never waits.
     fn offsets(&self, topic: &str, queue_id: i32) -> Range<i64>;
 
-    /// Whether the topic's local messages at the log offset `at` are obsolete, because the topic was restored from an
-    /// archive. Never waits.
+    /// Whether a restore has removed the topic's message at log offset `at` from its local queue, so that it is read
+    /// from the archive instead. Never waits.
     fn replaces(&self, topic: &str, at: i64) -> bool;
 
     /// Calls `visit` with the messages from the request's offset on. The scan may stop after any message.
@@ -213,8 +213,8 @@ impl<'a> TieredQueue<'a> {
         // Search the log first. If retention deletes messages during that search, the later search of the archive finds
         // them.
         let local_nearest = self.nearest_local(time_ms)?;
-        // Find `candidate`, such that the nearest message is either that one or its predecessor. Even if `candidate` is
-        // local, the predecessor may be in the archive.
+        // The nearest message is either `candidate` or its predecessor. Even if `candidate` is local, the predecessor
+        // may be in the archive.
         let candidate = match self.archived_since(time_ms)? {
             Some(offset) => offset,
             None if self.needs_archive(local_nearest - 1) => local_nearest,
@@ -265,9 +265,9 @@ impl<'a> TieredQueue<'a> {
             behind_bytes: 0,
             suggest_pulling_from_slave: false,
         };
-        // Compare `offset` with `start` as it was read above, because expiry may advance the archive's start past
-        // `offset` at any moment. With the new start, the scan would be skipped, and `after_gap` would move the
-        // consumer past the whole archive.
+        // `archive_containing` would be wrong here, because it reads the archive's start again. If expiry had just
+        // moved that start past `offset`, the scan would be skipped, and `after_gap` would move the consumer past the
+        // whole archive.
         let should_scan_archive = offset >= start
             && self
                 .archived()

@@ -69,8 +69,8 @@ impl QueueCursor {
         &self.queue
     }
 
-    /// Verifies the entry at the cursor and the entry before it against the commit log. `Reader::checked_entry` is
-    /// called only because it repairs a wrong entry. The entries that it returns are not needed.
+    /// Verifies the entry at the cursor and the entry before it against the commit log, and corrects them in the queue
+    /// if they are wrong.
     ///
     /// # Errors
     /// As [`Reader::checked_entry`].

@@ -375,10 +375,10 @@ impl Scan<'_> {
         Ok(Outcome::Done)
     }
 
-    /// Handles an entry that has not led to its record. The possible causes are tried in this order:
+    /// Handles an entry that has not led to its record. The possible causes are checked in this order:
     ///
     /// 1. The entry itself is damaged. `checked_entry` corrects it, waiting for the disk, and the entry is processed
-    ///    again. This step is skipped if the record is known to be absent: the entry is filler, has expired, or points
+    ///    again. This is ruled out if the record is known to be absent: the entry is filler, has expired, or points
     ///    into a known damaged range.
     /// 2. The message is now only in the archive. The scan stops, and a pull that starts at this offset reads it from
     ///    there.

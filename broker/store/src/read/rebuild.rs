@@ -37,8 +37,8 @@ const ENTRIES_PER_READ: usize = 256;
 /// The log is scanned in steps of this many bytes, until the scan has passed the requested queue offsets.
 const SCAN_STEP_BYTES: i64 = 16 << 20;
 
-/// Whether `record` is the message at this offset of the queue. This runs for every served message, so it parses only
-/// topic, queue id and queue offset.
+/// Whether `record` is the message at this offset of the queue. A light queue accepts any record. This runs for every
+/// served message, so it parses only topic, queue id and queue offset.
 #[inline]
 pub(super) fn is_record_of(queue: &ConsumeQueue, offset: i64, record: &[u8]) -> bool {
     let stated_offset = record.get(QUEUE_OFFSET_AT..).and_then(<[u8]>::first_chunk);
@@ -278,6 +278,7 @@ impl Reader {
                 io::Error::other("damaged entries are being rebuilt from the log. Try again");
             return Err(StoreError::io(queue.topic(), "read the queue", reason));
         };
+        // If the entry still leads to its record, no scan is needed.
         if let Some(entry) = queue.entry(offset)?
             && let Some(record) = self.intact_record_of(&entry)
             && let Some(corrected) = self.corrected_entry_for(queue, offset, &entry, &record)?
@@ -323,7 +324,7 @@ impl Reader {
         result
     }
 
-    /// The start of the first damaged range that overlaps `log_range` and waits for a repair in place.
+    /// The start of the first damaged range that overlaps `log_range` and may be repaired while the store is open.
     fn pending_repair_in(&self, log_range: &Range<i64>) -> Option<i64> {
         let parts = self.damage.undecided().into_iter();
         let mut ranges = parts
@@ -345,7 +346,7 @@ impl Reader {
         (corrected == *entry).then_some(Anchor { offset, physical })
     }
 
-    /// The last valid entry among these offsets. If none is valid, the anchor is the start of the log.
+    /// The last valid entry among these offsets. If none is valid, the start of the log stands in for it.
     fn last_anchor(&self, queue: &ConsumeQueue, offsets: Range<i64>) -> Result<Anchor, StoreError> {
         for last in offsets.clone().rev().step_by(ENTRIES_PER_READ) {
             let block = offsets.start.max(last + 1 - ENTRIES_PER_READ as i64)..last + 1;
@@ -363,8 +364,8 @@ impl Reader {
         })
     }
 
-    /// The first valid entry among these offsets, which must lie in one file. If none is valid, the anchor is the end
-    /// of the queue's last record.
+    /// The first valid entry among these offsets, which must lie in one file. If none is valid, the end of the queue's
+    /// last record stands in for it.
     fn first_anchor(
         &self,
         queue: &ConsumeQueue,
@@ -411,7 +412,7 @@ impl Reader {
                             .is_deleted(record.topic, record.physical_offset.get() + 1)
                     {
                         last_offset = record.queue_offset.get();
-                        // The queue starts again at offset 0, so the records found so far belong to a deleted topic of
+                        // If the queue starts again at offset 0, the records found so far belong to a deleted topic of
                         // this name. RocketMQ leaves no other trace of a deletion.
                         if last_offset == 0 {
                             found.fill(None);
