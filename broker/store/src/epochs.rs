@@ -14,13 +14,13 @@
 //! | line | meaning |
 //! |---|---|
 //! | `store` ID | identifies this store: 32 random hex digits |
-//! | `boot` ID | the machine's boot id when the store was last opened; `synced`: the store used `SYNC_FLUSH` |
+//! | `boot` ID | the machine's boot id when the store was last opened, or `synced` if it used `SYNC_FLUSH` |
 //! | `seen` NUMBER | the newest epoch that this store knows |
 //! | `lost` | a power cut may have removed acknowledged messages from the end of the log |
 //! | `epoch` NUMBER OFFSET MARK | the epoch of the log from OFFSET to the OFFSET of the next line, or to the end |
 //! | `member` BROKERID ID | a member of the in-sync set and its store; only if no name server keeps the set |
 //! | `cut` OFFSET | the next startup truncates the log at OFFSET |
-//! | `shown` OFFSET | high watermark: consumers have read at most up to OFFSET, because slaves lacked the rest |
+//! | `shown` OFFSET | messages from OFFSET on stay hidden from consumers after a restart, until slaves have them |
 //! | `sum` CRC | CRC-32 of all lines before, 8 hex digits |
 
 use std::fmt::Write;
@@ -71,7 +71,7 @@ pub enum Beginning {
     /// An operator promoted a slave to master at this time, ms since 1970. The time orders the promotions of brokers
     /// that do not know of each other.
     Promotion(i64),
-    /// The name servers elected this broker in the epoch with this number.
+    /// The name servers elected this broker, and gave the new epoch this number.
     Elected(i64),
 }
 
@@ -97,9 +97,9 @@ pub struct EpochsContent {
     pub in_sync: Vec<Member>,
     /// The next startup truncates the log at this offset: see [`crate::LogStore::cut`].
     pub cut: Option<PhysicalOffset>,
-    /// The high watermark: consumers have read the log at most up to this offset, because the slaves lacked the rest.
-    /// Recovery adds the later messages to the consume queues too, so the queues no longer show this offset, and it has
-    /// to be saved.
+    /// The *high watermark* before a restart: consumers could read the log only up to this offset, because the slaves
+    /// lacked the rest. The later messages must stay hidden until they are confirmed. Recovery adds them to the consume
+    /// queues, so the offset has to be saved here.
     pub shown: Option<PhysicalOffset>,
     boot_id: String,
 }
@@ -113,8 +113,8 @@ impl EpochsContent {
     ) {
         let number = match beginning {
             Beginning::Start => self.newest_seen + 1,
-            Beginning::Promotion(elected_ms) => self
-                .promotion_time(elected_ms)
+            Beginning::Promotion(promoted_ms) => self
+                .promotion_time(promoted_ms)
                 .saturating_mul(EPOCHS_PER_GENERATION),
             Beginning::Elected(number) => {
                 // The elected master's log is authoritative, even if it has lost messages.
@@ -172,8 +172,8 @@ impl EpochsContent {
     }
 
     /// Number of the epoch that contains the last byte before `end`, or 0 if there is none. Of two logs, the one with
-    /// the higher number has more of the acknowledged messages, even if it is shorter. If the numbers are equal, the
-    /// longer log has more.
+    /// the higher last epoch has more of the acknowledged messages, even if it is shorter. If their last epochs are
+    /// equal, the longer log has more.
     #[must_use]
     pub fn last_epoch(&self, end: PhysicalOffset) -> i64 {
         let mut epochs = self.epochs.iter().rev();

@@ -7,9 +7,7 @@
 //!
 //! *Group commit.* Senders that get their answers together tend to send again together. If the next sync started with
 //! the first of them, the others would just miss it and wait for two syncs. So after answering N senders, the flush
-//! thread waits until N are waiting again, but for at most half the duration of a sync. It does not wait if N is 1. Nor
-//! does it wait if half of N senders have already arrived during the sync, as happens with a steady stream of
-//! independent senders.
+//! thread waits until N are waiting again, but for at most half the duration of a sync.
 //!
 //! *Time limits.* Another thread answers senders whose time limit is over, so they get an answer even if the sync
 //! hangs. A third thread writes the checkpoint, so that no sender waits for that file's sync.
@@ -97,6 +95,7 @@ struct FlushStats {
 struct Settings {
     /// `flushCommitLogTimed`: flush only periodically, instead of as soon as `min_bytes` are unflushed.
     is_periodic_only: bool,
+    /// `flushIntervalCommitLog`: the time between periodic flushes.
     interval: Duration,
     /// `flushCommitLogThoroughInterval`: after this time, even fewer than `min_bytes` are flushed.
     max_flush_delay: Duration,
@@ -117,8 +116,8 @@ impl Settings {
         }
     }
 
-    /// Time between two checks of the log. Bytes that are appended just after a flush must be on disk one interval
-    /// later. The next flush will take about as long as the last one, so `sync_time` is subtracted.
+    /// Time between two checks of the log. It is shorter than `interval`, so that the next flush ends, and not just
+    /// starts, within `interval`. That flush will take about as long as the last one, `sync_time`.
     fn check_period(&self, sync_time: Duration) -> Duration {
         // Also subtract a margin of a tenth, but keep at least half of the interval.
         self.interval - (sync_time + self.interval / 10).min(self.interval / 2)
@@ -133,7 +132,8 @@ impl Settings {
     }
 }
 
-/// Whether the next sync should wait for the senders that were just `answered` to send again.
+/// Whether the next sync should wait for the senders that were just `answered` to send again. A single sender gains
+/// nothing from that. And if half as many are `waiting` already, the senders probably do not send in step.
 fn is_worth_gathering(answered: usize, waiting: usize) -> bool {
     answered > 1 && waiting < answered / 2
 }
@@ -299,8 +299,8 @@ impl Flusher {
         })
     }
 
-    /// Flushes, and reports the sync to the monitor that detects a hung disk. If a sync hangs on another thread, this
-    /// flush waits for that sync, so the monitor notices that too.
+    /// Flushes, and reports the sync to the monitor that detects a hung disk. The monitored time includes the wait for
+    /// the `flushing` lock, so a sync that hangs on another thread is detected too.
     fn flush_monitored(&self) -> FlushStats {
         let bytes = u64::try_from(self.unflushed_bytes()).unwrap_or(0);
         let sync = self.log.syncs.start(time_since_boot(), bytes);
@@ -348,8 +348,8 @@ impl Flusher {
 
     fn sync_range(&self, from: i64, to: i64) -> Result<(), Arc<Refusal>> {
         for file in self.log.files_in(from, to) {
-            // The kernel write-protects each dirty mapped page that it syncs. It is cheaper to make the whole range
-            // read-only beforehand.
+            // Make the whole range read-only at once. Otherwise the sync would write-protect the dirty pages one by
+            // one, which is slower.
             file.map_for_reading(from, to);
             if let Err(error) = file.sync_range(from, to) {
                 add(&self.log.counters.flush_failures, 1);

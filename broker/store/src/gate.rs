@@ -17,8 +17,9 @@ pub struct Gate {
     fence: OnceLock<Fence>,
 }
 
-/// Keeps all messages out of the log while a cluster at a second site takes over. It stops even the broker's own copies
-/// of waiting messages. The broker and the gate share the flag `is_up`, so a change of the flag takes effect at once.
+/// Keeps all messages out of the log while a cluster at a second site takes over. It stops even the delayed messages
+/// that the broker itself appends when they are due. The broker and the gate share the flag `is_up`, so a change of the
+/// flag takes effect at once.
 #[derive(Debug)]
 struct Fence {
     is_up: Arc<AtomicBool>,

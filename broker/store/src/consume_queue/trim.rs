@@ -12,7 +12,9 @@
 //! 4. [`ConsumeQueue::truncate`] removes entries of records that the log no longer has, and erases old bytes after the
 //!    end, which a later recovery would take for entries.
 //!
-//! A store may have far more queues than open files, so these steps open no file if the entries in memory are enough.
+//! A store may have far more queues than open files, so these steps open no file if the queue's *tail*, its last
+//! entries in memory, is enough. Before they search or change the files, they write the buffered entries if the disk
+//! has room (`write_if_room`).
 
 use std::ops::Range;
 use std::sync::atomic::Ordering;
@@ -42,7 +44,7 @@ impl ConsumeQueue {
         let mut bytes = Vec::new();
         let mut next = from;
         while next < to {
-            self.read_files(next, (to - next).min(WALK_BATCH_ENTRIES), &mut bytes)?;
+            self.read_entries(next, (to - next).min(WALK_BATCH_ENTRIES), &mut bytes)?;
             if bytes.is_empty() || !entries(&bytes).all(|e| visit(&e)) {
                 return Ok(());
             }
@@ -51,8 +53,8 @@ impl ConsumeQueue {
         Ok(())
     }
 
-    /// Reads entries, even beyond the queue's maximum offset, up to the end of a file.
-    fn read_files(&self, from: i64, count: i64, out: &mut Vec<u8>) -> Result<(), StoreError> {
+    /// Reads entries from the tail or the files, even beyond the queue's maximum offset. Stops at the end of a file.
+    fn read_entries(&self, from: i64, count: i64, out: &mut Vec<u8>) -> Result<(), StoreError> {
         let left_in_file = self.entries_per_file() - from % self.entries_per_file();
         let queue_offsets = from..from + count.min(left_in_file);
         out.clear();
@@ -117,7 +119,7 @@ impl ConsumeQueue {
             if in_memory_from < to {
                 from = from.max(in_memory_from);
             }
-            self.read_files(from, to - from, &mut bytes)?;
+            self.read_entries(from, to - from, &mut bytes)?;
             if let Some(entry) = entries(&bytes).rev().find(&predicate) {
                 return Ok(Some(entry));
             }
@@ -131,7 +133,7 @@ impl ConsumeQueue {
         let mut bytes = Vec::new();
         let mut next = from;
         while next < to {
-            self.read_files(next, (to - next).min(SEARCH_BATCH_ENTRIES), &mut bytes)?;
+            self.read_entries(next, (to - next).min(SEARCH_BATCH_ENTRIES), &mut bytes)?;
             let found = (next..)
                 .zip(entries(&bytes))
                 .find(|(_, e)| e.is_written() && !e.is_filler());
@@ -232,7 +234,7 @@ impl ConsumeQueue {
         let from = remaining.start - i64::from(remaining.start > self.stored_min());
         let count = end.min(remaining.end + 1) - from;
         let mut bytes = Vec::new();
-        self.read_files(from, count, &mut bytes)?;
+        self.read_entries(from, count, &mut bytes)?;
         let page: Vec<_> = entries(&bytes).collect();
         let is_regular = page.len() as i64 == count
             && page.iter().all(|entry| entry.physical_end().is_some())
@@ -262,8 +264,8 @@ impl ConsumeQueue {
 
     /// Moves the end back to `queue_offset`, unless this or a later offset has a message. Returns whether it did.
     ///
-    /// A queue whose files were lost still continues at its previous end offset. If the log was truncated too, the
-    /// master may assign lower offsets again, and the queue must go back to accept them.
+    /// A queue whose files were lost keeps its previous end offset. If the log was truncated too, a slave may then
+    /// receive records with lower queue offsets from its master, and the queue must accept them.
     pub(super) fn try_rewind_to(
         &self,
         writer: &mut Writer,
@@ -279,7 +281,7 @@ impl ConsumeQueue {
         let empty = writer.empty;
         self.resume_at(writer, queue_offset)?;
         writer.empty |= empty;
-        // The files may still have fillers after the new end.
+        // The files may still have fillers after the new end. During recovery from a crash, make `truncate` erase them.
         writer.on_disk.dirty |= writer.on_disk.follows_crash;
         Ok(true)
     }
@@ -340,7 +342,7 @@ impl ConsumeQueue {
     /// Reads one entry, even if it is unwritten or lies beyond the queue's maximum offset.
     pub(super) fn raw_entry(&self, queue_offset: i64) -> Result<Option<QueueEntry>, StoreError> {
         let mut bytes = Vec::new();
-        self.read_files(queue_offset, 1, &mut bytes)?;
+        self.read_entries(queue_offset, 1, &mut bytes)?;
         Ok(entries(&bytes).next())
     }
 
@@ -373,7 +375,7 @@ impl ConsumeQueue {
         })
     }
 
-    /// Raises the minimum to the first message that is still in the log.
+    /// Raises the queue's minimum offset to the first message that is still in the log.
     pub(super) fn raise_min(&self, log_min: i64) -> Result<(), StoreError> {
         // The search runs without the lock. If the queue is reset or truncated meanwhile, its generation changes, and
         // the result is discarded.
@@ -403,8 +405,8 @@ impl ConsumeQueue {
         Ok(())
     }
 
-    /// Increases the minimum and deletes files below it, but never the last file. Returns the number of deleted
-    /// files.
+    /// Calls `raise_min` and deletes the files below the new minimum, but never the last file. Returns the number of
+    /// deleted files.
     pub(crate) fn clean(&self, log_min: i64) -> Result<usize, StoreError> {
         self.raise_min(log_min)?;
         // Hold the lock, so that the queue cannot create a file with the name of one that is being deleted.

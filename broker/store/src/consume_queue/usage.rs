@@ -43,8 +43,7 @@ pub struct QueueUsage {
     pub bytes: i64,
     /// Bytes of the messages that are purged or expired, but still in the log.
     pub purged_bytes: i64,
-    /// Whether the sizes summed in memory cover exactly the readable messages, so that `refine` would not improve
-    /// `bytes`.
+    /// Whether `bytes` is the exact sum, so that `refine` would not improve it.
     pub is_exact: bool,
     /// The log offset of the newest record. It may be wrong after the log was truncated.
     pub newest_at: i64,

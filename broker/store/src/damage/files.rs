@@ -2,7 +2,7 @@
 //! tab-separated fields per range, and a line `sum` with the file's checksum.
 //!
 //! - `damaged` lists the ranges that the consume queues omit. Fields: first offset, end offset, topic, queue id, queue
-//!   offset (each of the last three `-` if unknown), reason.
+//!   offset, reason. An unknown topic, queue id or queue offset is written as `-`.
 //! - `unrepaired` lists the ranges that are waiting to be repaired with a copy from another replica. They may lie
 //!   beyond the end of the log. Fields: first offset, end offset.
 //!

@@ -1,5 +1,5 @@
 //! The list of all known damaged ranges (*parts*) of the commit log, with the repair state of each. The broker decides
-//! what happens to a part: it copies the bytes from another member of its broker set, waits, or gives the part up.
+//! what happens to a part: it waits for an intact copy from another member of its broker set, or gives the part up.
 //! Readers consult the list, and report offsets at which they find no intact record.
 
 use std::collections::BTreeSet;
@@ -22,6 +22,7 @@ use crate::offset::PhysicalOffset;
 /// Reports beyond this number are dropped. Blocked readers report their offsets again when they retry.
 const MAX_REPORTS: usize = 1024;
 
+/// Three states wait for a copy: `Waiting`, `Unrepaired` and `LostEnd`. They differ in how the damage was found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DamageState {
     /// Found while the store was open, and waiting for an intact copy from another broker. The consume queues have the
@@ -33,7 +34,8 @@ pub enum DamageState {
     /// repair needs the store to be reopened. Until then the broker must not become master: new messages would take the
     /// queue offsets of the missing ones.
     Unrepaired,
-    /// The end of the log, which recovery has truncated. It waits for a copy as an `Unrepaired` part does.
+    /// The range that is missing at the end of the log after recovery. It waits for a copy as an `Unrepaired` part
+    /// does.
     LostEnd,
     /// Accepted as lost. The queues omit the part permanently.
     GivenUp,
@@ -93,6 +95,7 @@ pub struct DamageList {
     /// Log offsets at which readers have found no intact record. The fault may lie in the reader's queue entry instead,
     /// so damage is listed only after a check of the log has confirmed it.
     reports: Mutex<BTreeSet<i64>>,
+    /// Whether readers wait for the repair of a damaged record, instead of skipping it.
     readers_wait: AtomicBool,
 }
 
@@ -111,6 +114,7 @@ impl DamageList {
         let stored = DamageFiles::read(&**disk, root)?;
         let mut parts = Vec::new();
         for range in stored.damaged.iter().cloned() {
+            // `is_waiting` means that `unrepaired` lists the range. It does not refer to the state `Waiting`.
             let state = if stored.is_waiting(&range) {
                 DamageState::Unrepaired
             } else {
@@ -153,7 +157,7 @@ impl DamageList {
         Some(self.part_at(at)?.state)
     }
 
-    /// Whether readers skip the record at `at`.
+    /// Whether `at` lies in a part that readers skip.
     #[must_use]
     pub fn contains(&self, at: PhysicalOffset) -> bool {
         self.state_at(at)
@@ -297,7 +301,7 @@ impl DamageList {
         state_of_new_parts: DamageState,
         lost_end: Option<Range<i64>>,
     ) -> Result<(), StoreError> {
-        // A range that is found again stays given up if its first and last byte were given up before.
+        // Recovery may find old damage again. A range stays `GivenUp` if both of its ends already have that state.
         let is_given_up = |at| self.state_at(at) == Some(DamageState::GivenUp);
         let found = report.damaged.iter().map(|range| DamagedPart {
             range: range.clone(),

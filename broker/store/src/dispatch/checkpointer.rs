@@ -16,8 +16,8 @@ use crate::index::Index;
 use crate::read::Reader;
 use crate::signal::Signal;
 
-/// A checkpoint is also written after this many dispatched bytes, to limit how much of the log recovery has to read
-/// after a crash.
+/// After this many dispatched bytes, a checkpoint is written before its interval is over, to limit how much of the log
+/// recovery has to read after a crash.
 const CHECKPOINT_BYTES: i64 = 1 << 30;
 
 #[derive(Debug)]

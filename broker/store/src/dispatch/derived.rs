@@ -39,7 +39,7 @@ pub struct DerivedData<'a> {
     log_min: i64,
     /// Whether this recovery truncates the log on request, as a slave does to match its master.
     is_truncating: bool,
-    /// For reporting what was lost.
+    /// What the store had before this recovery, for reporting what was lost.
     pub(crate) pre_recovery: PreRecoveryState,
 }
 
@@ -79,7 +79,8 @@ impl Derived for DerivedData<'_> {
         was_clean_shutdown: bool,
         checkpoint: &CheckpointContent,
     ) -> Result<(), StoreError> {
-        // Only mini-MQ writes these offsets. So `dispatched` is `None` if RocketMQ 4.9.8 ran on this store last.
+        // Only mini-MQ writes log offsets to the checkpoint. So `dispatched` is `None` if RocketMQ 4.9.8 ran on this
+        // store last.
         let checkpoint_offsets = checkpoint.flushed_offset.zip(checkpoint.dispatched_offset);
         let dispatched = checkpoint_offsets.map(|(flushed, dispatched)| flushed.min(dispatched));
         // After a crash, only the queue entries of records below `dispatched` are certain to be on disk. After a clean
@@ -88,13 +89,15 @@ impl Derived for DerivedData<'_> {
             .filter(|_| !was_clean_shutdown)
             .unwrap_or(i64::MAX);
         let topics_without_queues = self.queues.load(was_clean_shutdown, trusted_below)?;
-        // mini-MQ records deleted topics in the queue list. RocketMQ does not update that list, but leaves an empty
-        // folder for a deleted topic. An empty folder proves a deletion only after a clean shutdown.
+        // Find out which topics were deleted.
         match dispatched {
+            // mini-MQ ran last. It records deletions in the queue list, and `read_catalogue` says whether that exists.
             Some(dispatched) if self.queues.read_catalogue(was_clean_shutdown)? => {
                 self.deletions = self.queues.deletions(checkpoint);
                 self.complete_below = if was_clean_shutdown { dispatched } else { 0 };
             }
+            // RocketMQ ran last. It does not update the queue list, but leaves an empty folder for a deleted topic. An
+            // empty folder proves a deletion only after a clean shutdown.
             None if was_clean_shutdown => {
                 let ever_dispatched = self.queues.largest_physical_end();
                 self.deletions =
@@ -132,7 +135,8 @@ impl Derived for DerivedData<'_> {
 
     fn needed_from(&mut self, log_min: PhysicalOffset) -> PhysicalOffset {
         self.log_min = log_min.get();
-        // If any queue lacks files, the whole log is replayed to rebuild it.
+        // A queue that has lost its first files is discarded, and then counts as missing. If any queue lacks files, the
+        // whole log is replayed to rebuild it.
         if let Err(error) = self.queues.discard_queues_with_lost_start(self.log_min) {
             tracing::error!(%error, "the first entries of the consume queues cannot be checked");
         }
@@ -163,11 +167,11 @@ impl Derived for DerivedData<'_> {
         }
         let (deletions, log_min) = (&self.deletions, self.log_min);
         // `add_to_queue` may have to empty a queue for a recreated topic. It does so only if all of the queue's records
-        // end at or below the log offset returned here:
+        // end at or below the log offset that `restart_below` returns:
         //
         // - Normally that offset is the start of the log, so only messages that retention has deleted are dropped.
-        // - If the offset of the topic's deletion is uncertain, recovery itself may have filled the queue with records
-        //   of the deleted topic. Then there is no limit.
+        // - If the offset of the topic's deletion is uncertain, as after a crash during the deletion, recovery itself
+        //   may have filled the queue with records of the deleted topic. Then there is no limit.
         let restart_below = |topic: &str| match deletions.may_span_deletion(topic) {
             true => i64::MAX,
             false => log_min,

@@ -3,9 +3,9 @@
 //! see.
 //!
 //! The dispatch thread sleeps until the log has grown, and then dispatches a batch of records. If consumers are
-//! waiting, it passes each message to the listener. A *sender's thread* is one that has just appended messages. If they
-//! are few, it may dispatch them itself ([`Dispatcher::dispatch_here`]). Then a single message reaches a waiting
-//! consumer without waking another thread.
+//! waiting, it passes each message to the `DispatchListener`. A *sender's thread* is one that has just appended
+//! messages. It may dispatch a small batch itself ([`Dispatcher::dispatch_here`]). Then a single message reaches a
+//! waiting consumer without waking another thread.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering, fence};
@@ -375,7 +375,7 @@ impl Dispatcher {
             if let Some(filter_bits) = &filter_bits {
                 filter_bits.bits_of(record, bits);
             }
-            // Only recovery may reset a queue. No record ends at log offset 0, so `|_| 0` never allows it.
+            // Only recovery may empty a queue, so `restart_below` is 0 here: no record ends at that log offset.
             add_to_queue(&self.queues, recent, record, bits, WhenFull::Fail, |_| 0)
         });
         if let Ok(BatchEnd::Until(to) | BatchEnd::Stuck { at: to, .. }) = batch {

@@ -2,8 +2,8 @@
 //! because their metadata is cached (`RecentCursor`).
 //!
 //! The tailer looks up known damage in the `DamageList`, and reports new damage there. A damaged record that can still
-//! be identified is passed on as `DispatchRecord::damaged`, so that it keeps its queue offset. Other damaged ranges are
-//! skipped.
+//! be identified is passed on as `DispatchRecord::damaged`, so that it keeps its queue offset. A range without such a
+//! record is skipped once the list says that readers skip it (`DamageList::contains`).
 
 use std::sync::Arc;
 
@@ -79,7 +79,7 @@ impl LogTailer {
             if at >= end {
                 return Ok(BatchEnd::Until(at));
             }
-            if let Some(end) = self.end_of_skipped_range(at) {
+            if let Some(end) = self.end_of_range_without_record(at) {
                 if end > limit {
                     return Ok(BatchEnd::Until(at));
                 }
@@ -91,8 +91,8 @@ impl LogTailer {
                 continue;
             }
             let next = match self.scanner.step(limit)? {
-                // The file was deleted since the batch began. If the batch ended here, the caller could wait for the
-                // log to grow although records remain.
+                // The file was deleted since the batch began. Continue at the log's new start. Otherwise the caller
+                // could wait for the log to grow although records remain.
                 Step::CaughtUp if at < self.log.min_offset().get() => self.log.min_offset().get(),
                 Step::CaughtUp => return Ok(BatchEnd::Until(at)),
                 Step::EndOfFile => {
@@ -142,7 +142,7 @@ impl LogTailer {
                     if is_incomplete {
                         return Ok(BatchEnd::Until(at));
                     }
-                    match self.end_of_damaged_range(at) {
+                    match self.end_of_skipped_range(at) {
                         Some(end) => end,
                         None => {
                             self.damage.report(at)?;
@@ -187,14 +187,15 @@ impl LogTailer {
         Ok(Some(recent.end()))
     }
 
-    /// If `at` is in a known damaged range with no identifiable record, returns the range's end. Such a range is
-    /// skipped without reading it, since a read may fail.
-    fn end_of_skipped_range(&self, at: i64) -> Option<i64> {
+    /// As `end_of_skipped_range`, but only for a range with no identifiable record. Such a range is skipped without
+    /// reading it, since a read may fail.
+    fn end_of_range_without_record(&self, at: i64) -> Option<i64> {
         let range = self.damage.part_at(PhysicalOffset(at))?.range;
         (range.record.is_none() && self.damage.contains(range.from)).then_some(range.to.get())
     }
 
-    fn end_of_damaged_range(&self, at: i64) -> Option<i64> {
+    /// If `at` is in a damaged range that readers skip, returns the range's end.
+    fn end_of_skipped_range(&self, at: i64) -> Option<i64> {
         let range = self.damage.part_at(PhysicalOffset(at))?.range;
         self.damage.contains(range.from).then_some(range.to.get())
     }

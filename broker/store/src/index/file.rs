@@ -46,6 +46,7 @@ struct State {
     flushed_count: u32,
 }
 
+/// A query finds at most `max` records, with store times in `begin..=end`.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct QueryLimits {
     pub(super) begin: i64,

@@ -259,8 +259,8 @@ impl Index {
         Ok(file)
     }
 
-    /// The path for a new file, named after the local time to the millisecond. If necessary, that number is raised
-    /// above the newest file's name.
+    /// The path for a new file, whose name is the local time to the millisecond, written as one number. If necessary,
+    /// the number is raised above the newest file's name.
     fn unused_name(&self) -> PathBuf {
         let now = Timestamp::now().to_zoned(time_zone::local());
         let now = now.strftime("%Y%m%d%H%M%S%3f").to_string();
