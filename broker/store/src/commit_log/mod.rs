@@ -149,8 +149,8 @@ impl CommitLog {
         readable.min(PhysicalOffset(self.dispatch_cap.load(Ordering::Acquire)))
     }
 
-    /// Wakes the dispatcher if the dispatch limit has risen above `old_bound`. The limit is the lower of two bounds:
-    /// the readable end and the cap. The caller has just changed one of them from `old_bound`.
+    /// The dispatch limit is the lower of two bounds: the readable end and the cap. The caller has just changed one of
+    /// them from `old_bound`. Wakes the dispatcher if the limit is now above `old_bound`.
     fn notify_if_limit_passes(&self, old_bound: i64) {
         // If two threads raise the two bounds at once, this fence lets at least one of them see both changes.
         fence(Ordering::SeqCst);
@@ -282,8 +282,8 @@ impl CommitLog {
         }
     }
 
-    /// As [`CommitLog::read`], for bytes that are not in memory. Copies them into the caller's buffer and returns how
-    /// many there were, up to the end of the file or of the published part. `None` if it would have to wait.
+    /// As [`CommitLog::read`], for cold bytes. Copies them into the caller's buffer and returns how many there were, up
+    /// to the end of the file or of the published part. `None` if it would have to wait.
     pub fn read_cold(
         &self,
         at: PhysicalOffset,

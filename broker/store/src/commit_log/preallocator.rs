@@ -13,12 +13,12 @@
 //! Preparing a page means writing zeros to it and *populating* it: faulting it into the file's mapping.
 //!
 //! With `SYNC_FLUSH` the zeros are also synced. Overwriting blocks that are already on disk changes no file system
-//! metadata, so each later flush is a single write. To keep these syncs from delaying flushes of the current file, the
-//! spare is zeroed in advance, step by step as the current file fills. Zeros are synced in the current file only if it
-//! is the first file since startup, or if appends overtake the zeroing.
+//! metadata, so each later flush is a single write. But the disk then writes every byte twice, which pays off only for
+//! small flushes. So the zeros are not synced while flushes are large.
 //!
-//! Synced zeros make the disk write every byte twice, which pays off only for small flushes. So the zeros are not
-//! synced while flushes are large. With `ASYNC_FLUSH` they are never synced.
+//! Syncing zeros in the current file would delay its flushes. So a file is zeroed and synced in advance, while it is
+//! still the spare. The current file gets its zeros late only if it is the first since startup, or if appends overtake
+//! the zeroing.
 //!
 //! The thread for pages also evicts old ones, see `CommitLog::evict_old_pages`.
 
@@ -60,8 +60,7 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 const HIGH_LOAD_INTERVAL: Duration = Duration::from_millis(20);
 /// If no pages are needed for this time, there is no load.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
-/// Unsynced log files stay open. Their number is limited to the capacity of the log's cache of open files, divided by
-/// this.
+/// A log file stays open until it is synced. Such files may take up `1 / UNSYNCED_DIVISOR` of the cache of open files.
 const UNSYNCED_DIVISOR: usize = 8;
 
 enum SpareStep {
@@ -222,7 +221,8 @@ impl Preallocator {
         self.space_limit.load(Ordering::Relaxed)
     }
 
-    /// The refusal for an append to this file that would come too close to the space limit.
+    /// The refusal for an append that would use the disk's reserve. That space is kept for the records that must be
+    /// rewritten before the oldest file can be deleted.
     pub(crate) fn no_space_refusal(&self, file: &LogFile) -> Arc<Refusal> {
         let known = self.state.lock().spare_refusal.clone();
         known.unwrap_or_else(|| {
@@ -300,12 +300,11 @@ impl Preallocator {
             return;
         }
         self.ensure_spare();
-        while self.fill_pages(self.min_ahead_bytes) == Some(true) {}
+        while self.prepare_step_or_refuse(self.min_ahead_bytes) == Some(true) {}
     }
 
-    /// Prepares one step of pages, aiming at `ahead` ready bytes after the log's end. Returns whether there was work,
-    /// or `None` after a failure. Appends are then refused with that error.
-    fn fill_pages(&self, ahead: i64) -> Option<bool> {
+    /// Calls `prepare_step`. If that fails, returns `None`, and appends that lack pages are refused with the error.
+    fn prepare_step_or_refuse(&self, ahead: i64) -> Option<bool> {
         match self.prepare_step(ahead) {
             Ok(has_worked) => {
                 if has_worked && self.state.lock().page_refusal.is_some() {
@@ -414,7 +413,7 @@ impl Preallocator {
         while !self.stop.load(Ordering::Acquire) {
             self.pages_requested.store(false, Ordering::Release);
             self.log.evict_old_pages();
-            let timeout = match self.fill_pages(ahead) {
+            let timeout = match self.prepare_step_or_refuse(ahead) {
                 Some(true) => continue,
                 Some(false) => IDLE_INTERVAL,
                 None => RETRY_BACKOFF,
@@ -423,6 +422,7 @@ impl Preallocator {
             let was_woken = self.page_signal.wait(timeout, || {
                 self.pages_requested.load(Ordering::Acquire) || self.stop.load(Ordering::Acquire)
             });
+            // Prepare further ahead if this refill has closely followed the previous one.
             ahead = match refilled.duration_since(last_refill) {
                 gap if gap < HIGH_LOAD_INTERVAL && was_woken => {
                     ahead.saturating_mul(2).min(self.max_ahead_bytes)
@@ -434,10 +434,10 @@ impl Preallocator {
         }
     }
 
-    /// Prepares one step of pages, or else zeros one step of the spare. Pages come first, because appends need them
-    /// sooner. Returns false if there is nothing to do.
+    /// Does one step of work, and returns false if there is none. Pages come before the zeroing of the spare, because
+    /// appends need them sooner.
     pub(crate) fn prepare_step(&self, ahead: i64) -> Result<bool, Refusal> {
-        Ok(self.populate(ahead)? || self.zero_spare()?)
+        Ok(self.prepare_pages(ahead)? || self.zero_spare()?)
     }
 
     fn syncs_zeros(&self) -> bool {
@@ -541,8 +541,9 @@ impl Preallocator {
         }
     }
 
-    /// Prepares the next step of pages after `ready_until`. Returns false if enough pages are ready.
-    fn populate(&self, ahead: i64) -> Result<bool, Refusal> {
+    /// Advances `ready_until` by one step, towards `ahead` bytes after the log's end. Returns false if enough pages are
+    /// ready.
+    fn prepare_pages(&self, ahead: i64) -> Result<bool, Refusal> {
         let from = self.ready_until.load(Ordering::Acquire);
         let position = self.log.max_offset().get();
         let requested_until = self.requested_until.load(Ordering::Acquire);

@@ -52,7 +52,7 @@ pub struct LogScanner {
     source: Source,
     at: i64,
     verify: VerifyBody,
-    /// If set, hot records are assumed to have been validated before, and are only parsed.
+    /// Set while the caller rereads records that it has just validated. Hot records are then only parsed.
     already_checked: bool,
     window: Window,
 }
@@ -301,8 +301,8 @@ pub(crate) fn classify(bytes: &[u8], at: i64, file_end: i64, verify: VerifyBody)
             Step::Nothing { reason, size: None }
         }
         Verdict::Whole(record) => check_offset(record, at),
-        // The parser objects to the properties, but they do not look like an incomplete write: a producer may have sent
-        // zero bytes. Accept the record.
+        // The parser objects to the properties, but they do not look like an incomplete write: a producer may have put
+        // NUL bytes in them. Accept the record.
         Verdict::Damaged {
             record: Some(record),
             damage: Damage::Properties(soundness),

@@ -8,7 +8,7 @@
 //!
 //! 1. `confirm_end` and `has_lost_first_entries` detect entries that are missing at either end. Such a queue is rebuilt
 //!    from the log.
-//! 2. If the log itself has lost the queue's last messages, `restore_end` adds fillers at their offsets.
+//! 2. If the queue's last messages were in a damaged range of the log, `restore_end` adds fillers at their offsets.
 
 use std::ops::Range;
 use std::sync::atomic::Ordering;
@@ -58,9 +58,8 @@ impl ConsumeQueue {
 
     /// Whether retention has deleted the record of an entry.
     pub(crate) fn has_expired(&self, queue_offset: i64, entry: &QueueEntry, log_min: i64) -> bool {
-        // Retention raises the queue's minimum offset only some time after it has deleted a log file. Until then, an
-        // entry counts as expired if it points into the part that was just deleted: from `min_log_offset` up to
-        // `log_min`.
+        // Retention raises the queue's minimum offset only some time after it has deleted a log file, so also check
+        // whether the entry points into that file. An entry that points below `min_log_offset` is damaged, not expired.
         let just_deleted = self.min_log_offset.load(Ordering::Acquire)..log_min;
         (entry.is_written() && just_deleted.contains(&entry.physical_offset))
             || queue_offset < self.stored_min()
@@ -150,18 +149,18 @@ impl ConsumeQueue {
         log_min: i64,
     ) -> Result<bool, StoreError> {
         let first = self.stored_min();
-        // The missing messages lie before the queue's first remaining message in the log. If that message is at
-        // `log_min` or below, retention has deleted the missing ones, and nothing is lost. If the first entry is a
-        // filler, it has no log offset to compare, so the missing messages may still exist.
-        let may_follow_retained_message =
+        // The missing messages precede the queue's first remaining message. So they may still be in the log only if
+        // that message lies after `log_min`. A filler has no log offset, so it rules nothing out.
+        let log_may_have_earlier =
             |entry: QueueEntry| entry.is_filler() || entry.physical_offset > log_min;
-        Ok(first > listed_first && self.entry(first)?.is_some_and(may_follow_retained_message))
+        Ok(first > listed_first && self.entry(first)?.is_some_and(log_may_have_earlier))
     }
 
-    /// Used at the end of recovery, if the queue's last messages may have been lost in a damaged range of the log. Adds
-    /// fillers at the lost messages' offsets. If new messages got those offsets, consumers that are already past them
-    /// would skip the new messages. The fillers reach the end that the queue's files had before the restart, or
-    /// `listed_next` (the end in the queue list) if that is higher.
+    /// Used at the end of recovery, if the queue's last messages may have been in a damaged range of the log. Adds
+    /// fillers at their offsets. Otherwise new messages would get those offsets, and consumers that are already past
+    /// them would skip the new messages.
+    ///
+    /// `listed_next` is the queue's end according to the queue list, or 0 to go by the queue's files alone.
     pub(super) fn restore_end(&self, listed_next: i64) -> Result<(), StoreError> {
         let mut writer = self.writer.lock();
         let next = writer.next_before_restart.max(listed_next);

@@ -3,11 +3,11 @@
 //!
 //! 1. Recorded deletions. The queue list names the existing queues, and each deleted topic with the log offset of its
 //!    deletion.
-//! 2. Inferred deletions. The store may also have been used by a RocketMQ 4.9.8 broker, which does not record
-//!    deletions. If a record was once dispatched and its queue no longer exists, the queue must have been deleted.
+//! 2. Inferred deletions. A RocketMQ 4.9.8 broker, which may have used the store at any earlier time, records no
+//!    deletions. But if a record was once dispatched and its queue no longer exists, the queue must have been deleted.
 //!
-//! If mini-MQ wrote the store's checkpoint, `from_queue_list` uses both sources. If RocketMQ did, the queue list is not
-//! up to date, and only `by_empty_folders` can be used.
+//! If mini-MQ ran on the store last, `from_queue_list` uses both sources. If RocketMQ did, the queue list is outdated,
+//! and `by_empty_folders` infers deletions from the queues' folders alone.
 
 use std::collections::{HashMap, HashSet};
 use std::path::Path;
@@ -49,8 +49,8 @@ impl Default for InferredDeletions {
 }
 
 impl Deletions {
-    /// Takes the recorded deletions from `queue_list`, which must match `checkpoint`. Any queue that is neither listed
-    /// nor in `on_disk` is inferred to be deleted.
+    /// Takes the recorded deletions from `queue_list`. Any queue that is neither listed nor in `on_disk` is inferred to
+    /// be deleted. `checkpoint` must have been written by mini-MQ, or else the list is outdated.
     pub(super) fn from_queue_list(
         checkpoint: &CheckpointContent,
         queue_list: &QueueList,
@@ -63,7 +63,7 @@ impl Deletions {
             queues.insert(lost.queue_id);
         }
         // Below `entered_offset`, every record has had an entry in a listed queue. If the checkpoint lacks that field,
-        // use the dispatched offset. Only the flushed part of the log counts.
+        // use the dispatched offset. No deletion is inferred beyond the flushed part of the log.
         let flushed = checkpoint.flushed_offset.unwrap_or(0);
         let dispatched_below = checkpoint.entered_offset.or(checkpoint.dispatched_offset);
         Self {
@@ -91,8 +91,7 @@ impl Deletions {
         on_disk: QueueIdsByTopic,
     ) -> Self {
         let mut queue_list = QueueList::new(Path::new(""));
-        // `from_queue_list` takes only the lost queues from the list, and expects the others in `on_disk`. The closure
-        // answers "no files" for every queue, so that all listed queues count as lost, and none as deleted.
+        // Report every listed queue as lost, so that `from_queue_list` never takes a listed queue for deleted.
         queue_list.load_text(text, |_, _| false);
         queue_list.complete_interrupted_deletions();
         Self::from_queue_list(checkpoint, &queue_list, on_disk)

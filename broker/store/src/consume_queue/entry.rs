@@ -19,7 +19,7 @@ impl QueueEntry {
         tags_code: 0,
     };
 
-    /// The bytes on disk: offset 8, size 4, tags code 8, all big-endian.
+    /// The format on disk: physical offset (8 bytes), size (4) and tags code (8), all big-endian.
     pub fn encode(&self) -> [u8; ENTRY_LEN] {
         let mut bytes = [0; ENTRY_LEN];
         bytes[..8].copy_from_slice(&self.physical_offset.to_be_bytes());

@@ -14,7 +14,7 @@ const MAX_ADDRESS: i64 = i32::MIN as i64 - 1;
 /// Bytes of a unit without its bit map.
 const UNIT_HEADER_LEN: usize = 20;
 
-/// Bytes that stay free at the end of a file, for the end mark.
+/// Bytes that stay free at the end of a file, for `END_MARK`.
 const END_ROOM: i64 = 4;
 
 /// Written where the rest of a file is unused.

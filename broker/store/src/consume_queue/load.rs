@@ -1,7 +1,7 @@
 //! Finds the end of a queue's entries in its files, at startup.
 //!
-//! A store may have far more queues than open files, so each later step of recovery would have to open a queue's file
-//! again. To avoid that, loading keeps the last entries in memory, along with the other facts that those steps need.
+//! A store may have far more queues than it can keep files open, so each later step of recovery would have to reopen a
+//! queue's file. To avoid that, loading keeps the last entries in memory, with the other facts that those steps need.
 
 use std::sync::atomic::Ordering;
 
@@ -108,7 +108,7 @@ impl ConsumeQueue {
 
     /// Returns the start of the file in which the search for the queue's end begins. Normally that is the third file
     /// from the last. But a power cut may lose whole files of unsynced entries and keep later ones, and a search that
-    /// began after such a hole would miss it. So this goes back to a file whose first entry is known to be synced, or
+    /// began after such a gap would miss it. So this goes back to a file whose first entry is known to be synced, or
     /// else to the first file.
     fn scan_start(&self, contiguous_starts: &[i64], flushed_below: i64) -> Result<i64, StoreError> {
         let mut index = contiguous_starts.len().saturating_sub(RECOVERED_FILES);
@@ -124,7 +124,7 @@ impl ConsumeQueue {
         Ok(contiguous_starts[index])
     }
 
-    /// Reads the valid entries from the address `from` on. After `data_end` there is only the hole of a sparse file.
+    /// Reads the valid entries from the byte address `from` on. After `data_end` there is only a sparse file's hole.
     fn scan(&self, from: i64, data_end: i64) -> Result<Scanned, StoreError> {
         let mut scanned = Scanned {
             end: from / ENTRY_BYTES,

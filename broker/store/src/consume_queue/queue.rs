@@ -4,9 +4,9 @@
 //! others, when there are enough of them or when the store is flushed. With thousands of queues, one write for each
 //! entry would take more time than everything else. Entries that are lost in a crash are built again from the log.
 //!
-//! Only the owner of the lock `writer` writes, and it keeps the lock while it writes files. `tail` is only locked to
-//! copy memory, because a file write can wait 10 to 80 ms for the file system while the log is flushed. Lock `writer`
-//! before `tail`.
+//! There are two locks, because a file write can wait 10 to 80 ms while the log is flushed, and readers of entries must
+//! not wait for it. `writer` is held for every change, including its file writes. `tail` is held only to copy memory.
+//! Lock `writer` before `tail`.
 
 use std::ops::Range;
 use std::path::Path;
@@ -117,7 +117,7 @@ pub(super) struct Writer {
     pub(super) sizes: RecordSizes,
     /// The state of the files as recovery found it. Kept until the queue is truncated.
     pub(super) on_disk: OnDisk,
-    /// The entry at the minimum offset, from loading until the first call of `raise_min`.
+    /// The first entry, cached by loading so that recovery need not reread it. `raise_min` takes it.
     pub(super) first_entry: Option<QueueEntry>,
     /// Whether an entry was added since the last call of `ConsumeQueue::release_idle_memory`.
     recently_used: bool,
@@ -251,8 +251,8 @@ impl ConsumeQueue {
         if queue_offset == 0 && !writer.empty {
             self.reset(&mut writer)?;
         }
-        // The record's queue offset is below the queue's end, so try to move the end back. That fails if a message
-        // already has this or a later offset.
+        // A queue offset below the queue's end is still free if no message has this or a later offset, as when only
+        // fillers follow. The end then moves back to it.
         if queue_offset < writer.next && !self.try_rewind_to(&mut writer, queue_offset)? {
             return Ok(Pushed::NumberTaken);
         }
@@ -281,8 +281,7 @@ impl ConsumeQueue {
     fn append_to_tail(&self, writer: &mut Writer, entry: &QueueEntry) {
         self.tail.lock().bytes.extend_from_slice(&entry.encode());
         writer.next += 1;
-        // Never lower `max`. `begin_at` may have set it on an empty queue, and `pad` then adds fillers from the start
-        // of the file, at offsets below `max`.
+        // Never lower `max`. In an empty queue that begins in the middle of a file, `pad` adds fillers below `max`.
         self.max.fetch_max(writer.next, Ordering::AcqRel);
     }
 
@@ -322,8 +321,7 @@ impl ConsumeQueue {
         }
     }
 
-    /// Discards all entries. Called when a newer record has a queue offset that already exists: the topic was deleted
-    /// and created again, and the current entries belong to the old topic.
+    /// Discards all entries, because they belong to a topic that was deleted and created again.
     fn reset(&self, writer: &mut Writer) -> Result<(), StoreError> {
         tracing::info!(
             topic = self.topic(),
@@ -535,7 +533,7 @@ impl ConsumeQueue {
     }
 
     /// Copies the entries `[from, from + count)` into `out`, which is emptied first. Stops at the end of the file
-    /// that contains `from`. Copies nothing if `from` is not below the published end or no file contains it.
+    /// that contains `from`. Copies nothing if `from` is not below the maximum offset or no file contains it.
     pub fn read(
         &self,
         from: i64,

@@ -2,24 +2,23 @@
 //! recovery can detect missing ones. It also lists the deleted topics, so that recovery does not revive them from the
 //! commit log. RocketMQ ignores the file.
 //!
-//! If a journal record has deleted a topic, and that record is later truncated from the log, the deletion is undone.
+//! A topic is deleted either by a journal record or without one. A deletion by a record is undone if that record is
+//! later truncated from the log.
 //!
 //! The lines have tab-separated fields:
 //!
 //! * `TOPIC QUEUE_ID NEXT_OFFSET FIRST END LOG_END`: a queue whose synced entries are `FIRST..END`, and whose last
-//!   synced record ends at log offset `LOG_END`.
+//!   synced record ends at log offset `LOG_END`. If the queue is lost, its offsets continue at `NEXT_OFFSET`, even if
+//!   the log has none of its messages.
 //! * `TOPIC QUEUE_ID NEXT_OFFSET empty`: a queue without files, because all its messages have expired.
-//! * `TOPIC deleted BELOW [PREVIOUS]`: the topic's messages below log offset `BELOW` are deleted; later ones belong to
-//!   a new topic of the same name. The line stays while the log starts below `BELOW`. `PREVIOUS` is present if a
-//!   journal record, ending at `BELOW`, deleted the topic. `PREVIOUS` is the offset of the topic's previous deletion,
-//!   or 0.
-//! * `TOPIC deleting FROM`: a deletion started when the log ended at `FROM`. Earlier messages are deleted; later ones
-//!   may belong to the old topic or a new one. The line is written before queue offsets restart at 0, and a `deleted`
-//!   line replaces it.
-//! * `sum CHECKSUM`: if the checksum is wrong, the deletions are taken from the journal. Without a journal the file is
-//!   used anyway, because deleted topics would otherwise reappear.
-//!
-//! The offsets of a lost queue continue at `NEXT_OFFSET`, even if the log has none of its messages.
+//! * `TOPIC deleted BELOW`: the topic is deleted below log offset `BELOW`. The line stays while the log starts below
+//!   that offset.
+//! * `TOPIC deleted BELOW PREVIOUS`: the same, for a deletion by the journal record that ends at `BELOW`. If it is
+//!   undone, the topic is deleted only below `PREVIOUS`, the offset of its previous deletion or 0.
+//! * `TOPIC deleting FROM`: a deletion without a record started when the log ended at `FROM`. Earlier messages are
+//!   deleted. The topic's queue offsets restart at 0 some time after that, so later messages may belong to the old
+//!   topic or a new one. A `deleted` line then replaces this one.
+//! * `sum CHECKSUM`: the checksum of the other lines.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -78,7 +77,7 @@ pub(super) struct QueueList {
     pub(super) listed: Vec<ListedQueue>,
     /// How many damaged queues recovery has found. A wrong checksum of this file counts as one.
     pub(super) damaged_count: u64,
-    /// Shared with `ConsumeQueues`, which can thus read it while the list is locked for a write of the file.
+    /// Shared with `ConsumeQueues`, so that looking up a deletion never waits for a write of the file.
     pub(super) deleted: Arc<RwLock<DeletedTopics>>,
     /// For each topic that a journal record deleted: the offset of the topic's previous deletion. That deletion applies
     /// again if the record is truncated.
@@ -138,6 +137,7 @@ impl QueueList {
                 );
                 self.leave_deletions_to_journal();
             } else {
+                // Without a journal, ignoring the file would bring deleted topics back.
                 tracing::error!(
                     %path,
                     "the list of queues is damaged or was edited, and is used as it is: check that no deleted topic is \
@@ -366,9 +366,9 @@ impl QueueList {
                 end.next, end.physical
             ));
         }
-        // A deletion stays listed only while the log starts before it. If it is still listed, no message of the
-        // recreated topic can have expired yet. So an empty queue of that name must belong to the deleted topic, and is
-        // left out.
+        // A queue is empty because it was deleted or because its messages have expired. While a deletion is listed, the
+        // log starts before it, so nothing of the recreated topic has expired. An empty queue must then belong to the
+        // deleted topic.
         (!self.deleted.read().contains_key(topic))
             .then(|| format!("{topic}\t{id}\t{next_offset}\t{EMPTY}\n"))
     }

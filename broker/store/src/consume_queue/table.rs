@@ -3,8 +3,8 @@
 //! Recovery calls these methods in order:
 //!
 //! 1. `load` opens the queues that have files.
-//! 2. `read_catalogue` and `discard_queues_with_lost_start` compare them with the queue list. If a queue is lost,
-//!    `lacks_any` then asks for a replay of the whole log.
+//! 2. `read_catalogue` and `discard_queues_with_lost_start` compare them with the queue list. If `lacks_any` then
+//!    reports a lost queue, the whole log is replayed.
 //! 3. `rewind` moves the queues back to where the replay of the log begins.
 //! 4. After the replay, a replicated store calls `undo_deletions`, in case the log has lost the record of a deletion.
 //! 5. `truncate` removes the entries beyond the log's end.
@@ -42,9 +42,9 @@ use crate::record_location::RecordPlace;
 /// file system one commit instead of one for each file.
 const MAX_INDIVIDUAL_SYNCS: usize = 16;
 
-/// A flush of many queues waits for the disk after each batch of this many. Each queue costs a random write, and the
-/// disk performs a sync of the commit log only after all earlier writes. A long backlog of writes would therefore delay
-/// sends.
+/// A flush of many queues starts the writeback of each, and waits for the disk after this many. Each queue costs a
+/// random write, and the disk performs a sync of the commit log only after all earlier writes. A long backlog of writes
+/// would therefore delay sends.
 pub(super) const WRITEBACK_BATCH_QUEUES: usize = 128;
 
 /// A flush syncs the file system after each batch of this many queues. That sync writes all their inodes at once, so a
@@ -219,7 +219,7 @@ impl ConsumeQueues {
     }
 
     /// Removes the entries of records that end after `physical`, the new end of the log, and erases old bytes after
-    /// them. A queue that has lost both its files and its messages continues at its previous end offset.
+    /// them.
     pub(crate) fn truncate(&self, physical: i64) -> Result<(), StoreError> {
         let needs_sync = AtomicBool::new(false);
         self.try_for_each_queue(|q| {
@@ -234,6 +234,7 @@ impl ConsumeQueues {
             self.sync_file_system()?;
             self.all().iter().for_each(|q| q.set_flushed_if_unchanged());
         }
+        // A lost queue that the replay has left empty continues at its previous end offset.
         for lost in queue_list.take_lost() {
             self.get_or_create(&lost.topic, lost.queue_id)
                 .begin_at(lost.next_offset);
@@ -301,14 +302,14 @@ impl ConsumeQueues {
         Ok(())
     }
 
-    /// The last step of recovery. `holes_end` is the end of the log's last damaged range. A queue whose last record
-    /// lies before it may have lost later messages in such a range. It is padded with fillers, so that those offsets
-    /// are not reused. Returns how many damaged queues recovery has found.
-    pub(crate) fn finish_recovery(&self, holes_end: i64, log_end: i64) -> Result<u64, StoreError> {
+    /// The last step of recovery. `damage_end` is the end of the log's last damaged range. If a queue's last record
+    /// ends before `damage_end`, the damage may have destroyed later messages of that queue. Such a queue is padded
+    /// with fillers, so that their offsets are not reused. Returns how many damaged queues recovery has found.
+    pub(crate) fn finish_recovery(&self, damage_end: i64, log_end: i64) -> Result<u64, StoreError> {
         let mut queue_list = self.queue_list.lock();
-        let is_before_hole = |queue: &ConsumeQueue| queue.physical_end() < holes_end;
+        let is_before_damage = |queue: &ConsumeQueue| queue.physical_end() < damage_end;
         // First pad each queue up to the end that its own files had.
-        for queue in self.all().iter().filter(|queue| is_before_hole(queue)) {
+        for queue in self.all().iter().filter(|queue| is_before_damage(queue)) {
             queue.restore_end(0)?;
         }
         // Then pad up to the end in the queue list, unless the log was truncated before that end.
@@ -318,7 +319,7 @@ impl ConsumeQueues {
             else {
                 continue;
             };
-            if is_before_hole(&queue) && end.physical <= log_end {
+            if is_before_damage(&queue) && end.physical <= log_end {
                 queue.restore_end(end.next)?;
             }
             is_outdated |= queue.max_offset() < end.next || queue.physical_end() < end.physical;
@@ -384,7 +385,7 @@ impl ConsumeQueues {
         self.sync_folders()
     }
 
-    /// The known deletions, for recovery. The queue list must match `checkpoint`.
+    /// The known deletions, for recovery. `checkpoint` must have been written by mini-MQ.
     pub(crate) fn deletions(&self, checkpoint: &CheckpointContent) -> Deletions {
         let mut on_disk = QueueIdsByTopic::new();
         for queue in self.all() {
@@ -434,6 +435,7 @@ impl ConsumeQueues {
         Ok(locations)
     }
 
+    /// Raises each queue's minimum offset to its first message that is still in the log.
     pub(crate) fn raise_min(&self, log_min: i64) -> Result<(), StoreError> {
         self.prune_deletions(log_min);
         self.try_for_each_queue(|q| q.raise_min(log_min))
@@ -473,6 +475,7 @@ impl ConsumeQueues {
         for queue in queues {
             ends.push(queue.write_for_flush()?);
             if ends.len().is_multiple_of(WRITEBACK_BATCH_QUEUES) {
+                // Wait for the disk.
                 queue.flush()?;
             } else {
                 queue.start_writeback()?;
@@ -525,9 +528,9 @@ impl ConsumeQueues {
         }
     }
 
-    /// Records that these topics will be deleted and the offsets of their queues will start at 0. The log below `from`
-    /// must be on disk. Once the queue list is on disk, recovery cannot confuse old and new messages, even after a
-    /// power cut. Returns whether any of the topics has a queue.
+    /// Records that the deletion of these topics starts at log offset `from`, up to which the log must be on disk. Once
+    /// the queue list is written, recovery cannot confuse old and new messages, even after a power cut. Returns whether
+    /// any of the topics has a queue.
     pub(crate) fn begin_deletion(&self, topics: &[&str], from: i64) -> bool {
         let mut queue_list = self.queue_list.lock();
         let existing = topics.iter().filter(|t| self.topics.contains_key(**t));
