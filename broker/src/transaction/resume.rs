@@ -1,4 +1,4 @@
-//! Resumes a transaction that the broker abandoned as undecided (`AdminBrokerProcessor` of RocketMQ 4.9.8).
+//! Resumes a transaction that was discarded as undecided (`AdminBrokerProcessor` of RocketMQ 4.9.8).
 //!
 //! Its message is copied back to the queue of half messages with a check count of 0, so that the producer is asked
 //! again.

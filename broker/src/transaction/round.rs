@@ -9,7 +9,7 @@
 //! Differences from 4.9.8:
 //!
 //! * All op messages are read before a producer is asked, even those that arrived during the round.
-//! * Waiting for a message's own immunity time does not count as a check.
+//! * Requeuing a message during a custom immunity time does not count as a check.
 //! * A round in which no producer is connected does not count as a check either, until the message is older than
 //!   `transactionWaitForProducerMillis`.
 //! * Ending a half message also ends its copies.
@@ -181,7 +181,7 @@ impl Transactions {
 }
 
 impl Round {
-    /// Goes through the next half messages. Returns whether the round goes on.
+    /// Returns whether the round goes on.
     fn scan_next_batch(&mut self) -> bool {
         if self.started.elapsed() >= MAX_ROUND_TIME || self.transactions.stopping.is_cancelled() {
             return false;
@@ -327,8 +327,8 @@ impl Round {
                 return ScanControl::Continue;
             }
         }
-        // A failover may have lost the message's topic. Recreate the topic before the message is copied. Only a message
-        // that a former master stored can recreate its topic, and the copy counts as stored by this master.
+        // Recreate the message's topic if a failover has lost it. That is done only for messages that a former master
+        // stored, so it cannot be left until this master has replaced the message with a copy.
         if let Some((topic, queue_id)) = half::real_queue(message.properties()) {
             self.transactions
                 .metadata
@@ -351,8 +351,8 @@ impl Round {
         }
     }
 
-    /// Whether the message's transaction has ended. The table `ended_transactions` lacks the transactions that ended
-    /// under RocketMQ or an earlier release. So it has also ended if an op message marks this message or its original.
+    /// The op messages are consulted too, because `ended_transactions` lacks the transactions that ended under RocketMQ
+    /// or an earlier release. An op message may mark this message or its original.
     fn has_ended(&self, message: &MessageView) -> bool {
         let original =
             half::numeric_property(message.properties(), property::TRAN_PREPARED_QUEUE_OFFSET);
@@ -378,10 +378,10 @@ impl Round {
         let started_ms = half::started_ms(message);
         let mut added = added.to_vec();
         let started_text = started_ms.to_string();
-        // A transaction starts at the born time, or at the first store time if the producer's clock is ahead. The copy
-        // gets a new store time, so a start that differs from the born time is recorded in a property. If the message
-        // already has that property, overwrite it: a producer may have forwarded the property with a message that it
-        // had consumed.
+        // The copy gets a new store time. If the transaction's start was taken from the old store time, because the
+        // producer's clock is ahead, a property preserves that start.
+        //
+        // An existing value is always overwritten, because the producer may have forwarded it from a consumed message.
         if started_ms != message.born_timestamp()
             || original.get(half::STARTED_MS_PROPERTY).is_some()
         {
@@ -400,8 +400,8 @@ impl Round {
             Some(_) => transactions
                 .waiting
                 .disk_allowance_for_copy(message.physical_offset()),
-            // In a normal round, `writer_for_copies` fails while the store refuses messages, and so ends the round. The
-            // producer's commit would be refused too, so a check would be wasted.
+            // A normal round ends if the store refuses messages, which `writer_for_copies` tests. The producer's commit
+            // would be refused too, so a check would be wasted.
             None => transactions
                 .log
                 .writer_for_copies()
@@ -438,9 +438,9 @@ impl Round {
 
     /// Copies a message to the end of the queue without a check, so that it does not block the messages after it.
     fn requeue(&mut self, message: &MessageView) -> ScanControl {
-        let known =
+        let recorded =
             half::numeric_property(message.properties(), property::TRAN_PREPARED_QUEUE_OFFSET);
-        let original = known.unwrap_or(message.queue_offset()).to_string();
+        let original = recorded.unwrap_or(message.queue_offset()).to_string();
         let added = [(property::TRAN_PREPARED_QUEUE_OFFSET, &*original)];
         match self.append_copy(message, name::TRANS_HALF_TOPIC, &added) {
             Ok(_) => ScanControl::Continue,
@@ -476,8 +476,7 @@ impl Round {
         }
     }
 
-    /// Records a failure and ends the scan. A move-only round is retried at once, so its failure is reported by
-    /// `finish` and not logged here.
+    /// Failures of move-only rounds are not logged here, because those rounds repeat quickly. `finish` reports them.
     fn stop_with_failure(&mut self, refusal: Refusal, what: &str) -> ScanControl {
         if !refusal.is_transient() && self.moves_below.is_none() {
             tracing::error!(error = %refusal.remark, "{what}; the next round tries again");

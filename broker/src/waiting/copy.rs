@@ -24,8 +24,8 @@ use super::schedule::Timer;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CopyTarget {
     Topic,
-    /// The message is moved, and keeps waiting as a timer. At the end of a delay level's queue it would be out of
-    /// order, because that queue is ordered by due time.
+    /// The message is moved. A delayed message becomes a timer, because its level's queue is ordered by due time, and
+    /// at the end of that queue it would be out of order.
     EndOfLog,
 }
 
@@ -37,7 +37,7 @@ pub(crate) fn copy_fits(
     store: &Store,
 ) -> bool {
     let other_bytes = record.size() - record.topic().len() - record.stored_properties().len();
-    // The record must fit into one log file, together with the end-of-file marker (`BLANK_LEN`).
+    // The record must fit into one log file, together with the file's end mark (`BLANK_LEN`).
     let len = other_bytes + topic.len() + properties_len + BLANK_LEN;
     properties_len <= MAX_PROPERTIES_LEN && len as i64 <= store.log().file_size()
 }
@@ -242,7 +242,7 @@ fn is_done(level: Option<i32>, timer: &Timer, tables: &Tables) -> bool {
 }
 
 /// The properties of a message that is moved to the end of the log. A delayed message gets its due time as a property,
-/// and so becomes a timed one. For a timed message, the move counter `TIMER_ROLL_TIMES` is incremented.
+/// and so becomes a timer. For a timer, the move counter `TIMER_ROLL_TIMES` is incremented.
 fn properties_for_move(level: Option<i32>, timer: &Timer, record: &MessageView) -> PropertiesBuf {
     let properties = record.properties();
     if level.is_some() {

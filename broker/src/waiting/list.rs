@@ -18,7 +18,7 @@ use super::queue::{WaitQueue, WaitingRecord};
 use super::schedule::Timer;
 
 const MAX_PAGE_SIZE: usize = 256;
-/// Maximum number of records that one request reads. The timers of all topics share one queue.
+/// The timers of all topics share one queue, so a request may read many records before it has filled a page.
 const MAX_RECORDS_READ: usize = 50_000;
 /// Maximum number of timers with one key that are cached for later pages.
 const MAX_CACHED_MATCHES: usize = 100_000;
@@ -54,7 +54,7 @@ impl Waiting {
         max: usize,
     ) -> Result<WaitingMessageList, Refusal> {
         let finished = &self.log.tables().timers;
-        // The previous page has cached its remaining matches. Search again unless both of these hold:
+        // The previous page has cached its remaining matches. They are used only if both of these hold:
         //
         // - More than a page is left. The cache may be truncated, so its end need not be the end of the listing.
         // - No timer on this page is finished. Such a timer may have been moved, and now wait at another offset.

@@ -77,6 +77,7 @@ impl ListingCache<Schedule> {
             for (index, timer) in timers.iter().enumerate() {
                 if ends_page(*timer)? {
                     let after = (timer.due_ms, timer.offset);
+                    // Put the rest back for the next page.
                     timers[index + 1..]
                         .chunks(1)
                         .for_each(|later| remaining.add(later));

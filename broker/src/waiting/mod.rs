@@ -1,5 +1,5 @@
-//! Waiting messages: timers, messages and retries with a delay level, and half messages. These rules hold for all of
-//! them:
+//! Waiting messages: timers, messages with a delay level (including retries), and half messages. These rules hold for
+//! all of them:
 //!
 //! - Neither retention nor the cleaning of a full disk deletes a waiting message. Master and slaves keep its commit log
 //!   file until the master has *moved* the message: copied it to the end of the log. Disk space is reserved for these

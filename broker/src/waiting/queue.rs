@@ -121,9 +121,8 @@ impl<'s> WaitQueue<'s> {
         timers.iter().map(message).collect()
     }
 
-    /// Verifies the record that was read for `timer` against its queue entry. A damaged entry may have given `timer` a
-    /// wrong due time. This then repairs the entry and returns an error, so that the caller retries with the right
-    /// time.
+    /// Verifies the queue entry of `timer` against `found`, the record that was read for it. A damaged entry is
+    /// repaired. If the repair changes the due time, the call fails, so that the caller retries with the right time.
     fn checked_record(
         &self,
         timer: &Timer,
@@ -133,8 +132,7 @@ impl<'s> WaitQueue<'s> {
         let Some(record) = reader.checked_record(&self.queue, timer.offset, found)? else {
             return Ok(None);
         };
-        // The due time is doubtful if it does not fit the record, or if it is 0 because the record could not be read
-        // earlier. `checked_entry` then verifies the entry, and repairs it if necessary.
+        // A due time of 0 means that the record could not be read when `timer` was built.
         let is_doubtful = timer.due_ms == 0 || !reader.may_be_due_at(&record, timer.due_ms);
         if self.kind != WaitKind::HalfMessages && is_doubtful {
             let entry = reader.checked_entry(&self.queue, timer.offset)?;
@@ -173,8 +171,8 @@ impl<'s> WaitQueue<'s> {
         // The tag code may point into the queue's extension file, which then holds the real value.
         let unit = self.queue.ext_unit(entry.tags_code, Blocking::Allowed)?;
         let code = unit.map_or(entry.tags_code, |unit| unit.tags_code);
-        // Normally the code is the due time. But if RocketMQ 4.9.8 built a timed message's entry, the code is the tag's
-        // 32-bit hash, and the due time is read from the record below.
+        // Normally the code is the due time. But in a timer's entry that RocketMQ 4.9.8 built, it is the tag's hash. A
+        // code that fits into 32 bits is such a hash, and the due time must then be read from the record.
         if self.kind != WaitKind::Timers || code > i32::MAX.into() {
             return Ok(code);
         }

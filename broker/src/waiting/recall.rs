@@ -1,7 +1,7 @@
 //! Recalls a timer before it is due. Success guarantees that the message is never delivered.
 //!
-//! A message can have several copies in the timer queue, from retried sends and from moves. A recall finds all of them
-//! through the key index, and marks them as finished.
+//! One message can have several records in the timer queue, from retried sends and from moves. This file calls all of
+//! them its *copies*. A recall finds them through the key index, and marks them as finished.
 //!
 //! The journal records that a timer is finished, but not why. The only way to tell whether it was delivered is to
 //! search the destination topic. A delivered message has the timer's queue offset as its `Origin`.
@@ -28,7 +28,7 @@ use super::queue::WaitQueue;
 
 /// How long a request waits for the key index to catch up with the commit log.
 const INDEX_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum number of records with one key that are examined. The timers of all topics share one key space in the index.
+/// Maximum number of records with one key that are examined. In the timer queue, those of all topics count together.
 const MAX_RECORDS_PER_KEY: usize = 1_000_000;
 /// Maximum number of records with the same topic and id that a recall considers.
 const MAX_COPIES: usize = 1024;
@@ -67,6 +67,7 @@ impl Waiting {
             )));
         }
         let finished = &self.log.tables().timers;
+        // For each copy: its queue offset, and whether it is finished.
         let finished_states = |copies: &[MessageView]| -> Vec<(i64, bool)> {
             copies
                 .iter()
@@ -89,10 +90,10 @@ impl Waiting {
                 ));
             }
             let copies = self.find_copies(&handle)?;
-            // Finding no copy proves nothing once retention has deleted part of the log: a master with a faster clock
-            // may have delivered the message, and the delivered record may have been deleted.
-            let may_have_been_due = handle.due_ms - self.clock.now_ms() < MAX_CLOCK_SKEW_MS;
-            if copies.is_empty() && may_have_been_due && self.store.log().min_offset().get() > 0 {
+            // The message is not due by this clock, but a former master with a faster clock may have delivered it. If
+            // retention has since deleted the copies, it may have deleted the delivered record too.
+            let is_within_skew = handle.due_ms - self.clock.now_ms() < MAX_CLOCK_SKEW_MS;
+            if copies.is_empty() && is_within_skew && self.store.log().min_offset().get() > 0 {
                 return Err(recall_refusal(
                     "the message does not wait at this broker, and retention has deleted the part of the log that \
                      tells whether it was delivered",

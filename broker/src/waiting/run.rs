@@ -1,5 +1,6 @@
 //! The master's thread that delivers due timers and delayed messages, and moves those that block the deletion of a log
-//! file. It sleeps until the next message is due or a new one arrives.
+//! file. Each *round* handles one batch of each queue. The thread then sleeps until the next message is due or a new
+//! one arrives.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -16,19 +17,19 @@ const BACKOFF_MS: i64 = 100;
 const MAX_SLEEP_MS: i64 = 1_000;
 /// How long a backlog of due timers has priority over the delay levels.
 ///
-/// The messages of one level should be delivered in order. When the level's oldest messages are moved out of an old log
-/// file, they become timers. Timers therefore go first, or the level's newer messages would overtake these. The
-/// priority is limited because consumer retries use the levels, and a burst of timers must not hold them up. After this
-/// period timers and levels alternate.
+/// A level's messages should be delivered in order, but its oldest ones become timers when they are moved. Timers
+/// therefore go first.
+///
+/// Consumer retries use the levels, and a burst of timers must not hold them up. So after this period, timers and
+/// levels alternate.
 const TIMER_PRIORITY_PERIOD: Duration = Duration::from_secs(1);
 
 impl Waiting {
-    /// Delivers timed and delayed messages while this broker is master, until it stops. Runs on its own thread.
     pub(crate) fn deliver_delayed(&self) {
         let mut timers_busy_since = None;
         while !self.stopping.is_cancelled() {
-            // A new timer wakes this thread only if it is due before `wakes_at`. The next wake time is unknown during a
-            // round, so use the maximum: then no timer that is stored meanwhile is missed.
+            // A new timer wakes this thread only if it is due before `wakes_at`. During a round, every new timer must
+            // do so, because the round may miss it.
             self.timers.wakes_at.store(i64::MAX, Ordering::SeqCst);
             // `arrivals` counts the requests to wake this thread. It is read before the round, so that a request during
             // the round ends the following sleep at once.
@@ -41,6 +42,7 @@ impl Waiting {
             if sleep_ms <= 0 {
                 continue;
             }
+            // Release the callers of `wait_for_next_round`.
             self.delay.round_finished(seen_arrivals);
             self.timers.wakes_at.store(next_ms, Ordering::SeqCst);
             let should_wake =
@@ -50,16 +52,16 @@ impl Waiting {
         }
     }
 
-    /// Processes one batch of due messages, if this broker is master. Returns the Unix time in ms of the next round.
-    /// `timers_busy_since` keeps, across rounds, the time at which the current backlog of due timers began.
+    /// Returns the Unix time in ms of the next round. `timers_busy_since` keeps, across rounds, the time at which the
+    /// current backlog of due timers began.
     pub(crate) fn deliver_round(
         &self,
         now_ms: i64,
         timers_busy_since: &mut Option<Instant>,
     ) -> i64 {
         let latest_wakeup_ms = now_ms + MAX_SLEEP_MS;
-        // The broker does not serve clients yet, because it has not caught up with the catalog. Deliver nothing: if a
-        // topic was deleted meanwhile, a delivery would look like a new message of that topic.
+        // Deliver nothing until the broker has caught up with the catalog. A topic may have been deleted meanwhile, and
+        // a delivery would look like a new message of that topic, which the deletion does not cover.
         if !self.log.catch_up.serves() {
             return now_ms + BACKOFF_MS;
         }
@@ -72,6 +74,7 @@ impl Waiting {
         latest_wakeup_ms
     }
 
+    /// Wakes the thread, so that it notices that `stopping` is cancelled.
     pub(crate) fn stop_delivery(&self) {
         self.delay.arrived();
     }

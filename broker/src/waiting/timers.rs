@@ -18,9 +18,10 @@ use super::schedule::{Schedule, Timer, TimerEntries};
 /// of the store's read buffers.
 const MAX_BATCH_SIZE: usize = 48;
 const MAX_BATCH_BYTES: i64 = 256 << 10;
-/// Timers are moved only if more than 1/8 of the log is other data. Otherwise moving would copy much and free little.
+/// Moving timers is worthwhile only if more than 1/8 of the log is other data.
 const MIN_GAIN_DIVISOR: i64 = 8;
 
+/// The upper bounds of the histogram of how late timers are delivered.
 pub(crate) const LATENESS_BUCKETS_MS: [i64; 8] = [2, 5, 10, 50, 250, 1_000, 10_000, 60_000];
 
 /// The part of the timers' state that is not in the journal, but only in memory.
@@ -62,33 +63,30 @@ impl Waiting {
         schedule.reset_if_corrected(self.store.reader().corrected_entries());
         schedule.load_new(&queue, finished)?;
         let due = schedule.take_due(now_ms, MAX_BATCH_SIZE, &queue, finished)?;
-        let delivered = self.copy_timers(&queue, &due, CopyTarget::Topic);
-        if delivered.is_err() {
+        let delivery = self.copy_timers(&queue, &due, CopyTarget::Topic);
+        if delivery.is_err() {
             // Put the timers back for the next attempt. They go back one by one, because a call of `add` takes only
             // timers of the same block.
             due.chunks(1).for_each(|timer| schedule.add(timer));
         }
         // Next, move the timers that keep the oldest log file from being deleted. In a log that consists mostly of
-        // waiting timers (their size is `schedule.bytes()`), moving would only copy the same timers again and again. So
-        // they are moved only if both of these hold:
-        //
-        // 1. Timers make up less than 7/8 of the log. This is waived if the delivery has failed: the disk may be full,
-        //    and then only deleting the oldest file helps.
-        // 2. This broker itself wants to delete the file. If only a slave does, the move frees nothing on this disk. It
-        //    is then made only if timers fill at most half of the log from the oldest timer to the end.
+        // waiting timers, that would copy much and free little. They are then moved only if the delivery has failed:
+        // the disk may be full, and only deleting the oldest file helps.
         let log = self.store.log();
         let log_bytes = log.max_offset().get() - log.min_offset().get();
-        if delivered.is_err() || schedule.bytes() < log_bytes - log_bytes / MIN_GAIN_DIVISOR {
+        if delivery.is_err() || schedule.bytes() < log_bytes - log_bytes / MIN_GAIN_DIVISOR {
             let mut to_move = self.oldest_timers(&queue)?;
+            // If only a slave wants to delete the file, the move frees nothing on this disk, so the rule is stricter.
+            // Of the log that follows the oldest timer, at least half must be other data.
             let is_worth_moving = |first: &&Timer| {
                 self.log.local_deletion_offset().is_some()
                     || schedule.bytes() * 2 <= self.log.end() - first.log_offset
             };
             if let Some(block) = to_move.first().filter(is_worth_moving).map(Timer::block) {
-                // Some of these timers may be due, if the delivery above has failed. Retry the delivery instead of
-                // moving them: a batch with only timers of the oldest file may use the disk space that is reserved for
-                // freeing that file.
-                let is_overdue = |timer: &mut Timer| delivered.is_err() && timer.due_ms < now_ms;
+                // If the delivery above has failed, some of these timers may be due. Deliver them instead of moving
+                // them. This attempt may succeed, because a batch with only timers of the oldest file may use the
+                // reserved disk space.
+                let is_overdue = |timer: &mut Timer| delivery.is_err() && timer.due_ms < now_ms;
                 let mut overdue: Vec<_> = to_move.extract_if(.., is_overdue).collect();
                 overdue.sort_unstable();
                 self.copy_timers(&queue, &overdue, CopyTarget::Topic)?;
@@ -97,7 +95,7 @@ impl Waiting {
                 return Ok(Some(i64::MIN));
             }
         }
-        delivered?;
+        delivery?;
         // Due times are whole milliseconds, so only a delivery in the following millisecond is certainly not early.
         Ok(schedule.next_due_ms().map(|due| due.saturating_add(1)))
     }

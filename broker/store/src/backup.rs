@@ -35,8 +35,8 @@ pub const LEAVE_CATALOG: &str = "leave-catalog";
 pub fn catalogue(store: &Store, first: i64) -> String {
     let mut text = String::new();
     for queue in store.queues().all() {
-        // If all of the queue's messages lie before the backup, the queue begins at its end. Its stored minimum may not
-        // show that yet, because retention raises it only some time after deleting the messages.
+        // If all of the queue's messages lie before the backup, the queue begins at its end. `stored_min` may still be
+        // lower, because retention raises it only some time after deleting the messages.
         let begin = if queue.physical_end() <= first {
             queue.max_offset()
         } else {
@@ -55,9 +55,8 @@ pub fn catalogue(store: &Store, first: i64) -> String {
 /// Filters the queue list `text` for a log that ends at `end`: drops the topic deletions after `end`, and keeps the
 /// queues' start offsets only if `with_queues` is set.
 ///
-/// A backup is made in several runs, each with its own queue list, and a restore joins two of these lists. The run that
-/// holds the start of the restored log supplies the start offsets. The deletions come from both that run and the last
-/// run.
+/// A backup is made in several runs, each with its own queue list. A restore joins two lists: that of the run in which
+/// the restored log starts, with `with_queues`, and that of the last run, without it.
 pub fn catalogue_until(text: &str, end: i64, with_queues: bool) -> String {
     let is_included = |line: &&str| match line.split_once("\tdeleted\t") {
         Some((_, below)) => below.parse().is_ok_and(|below: i64| below <= end),
@@ -82,7 +81,7 @@ pub struct Restoring {
     last_file: Option<Arc<dyn DiskFile>>,
 }
 
-fn with_error_path<T>(path: &Path, result: io::Result<T>) -> Result<T, StoreError> {
+fn map_write_error<T>(path: &Path, result: io::Result<T>) -> Result<T, StoreError> {
     result.map_err(|error| StoreError::io(path, "write", error))
 }
 
@@ -99,7 +98,7 @@ impl Restoring {
             file_bases: Vec::new(),
             last_file: None,
         };
-        with_error_path(
+        map_write_error(
             root,
             RealDisk.create_private_folder(&restoring.log_folder()),
         )?;
@@ -109,6 +108,7 @@ impl Restoring {
         Ok(restoring)
     }
 
+    /// Continues an interrupted restore that has written the log range `range`. Deletes the files outside that range.
     pub(crate) fn resume(
         root: &Path,
         file_size: i64,
@@ -126,7 +126,7 @@ impl Restoring {
             let is_outside = |base| restoring.file_bases.binary_search(&base).is_err();
             if base_of(&entry.name).is_some_and(is_outside) {
                 let path = folder.join(entry.name);
-                with_error_path(&path, RealDisk.remove_file(&path))?;
+                map_write_error(&path, RealDisk.remove_file(&path))?;
             }
         }
         for base in &restoring.file_bases {
@@ -140,9 +140,10 @@ impl Restoring {
     pub(crate) fn sync(&self) -> Result<(), StoreError> {
         let folder = self.log_folder();
         let synced = self.last_file.iter().try_for_each(|file| file.sync_data());
-        with_error_path(&folder, synced.and_then(|()| RealDisk.sync_folder(&folder)))
+        map_write_error(&folder, synced.and_then(|()| RealDisk.sync_folder(&folder)))
     }
 
+    /// Reads back a range of the unfinished log in `root`. The range must lie within one file.
     pub(crate) fn read(
         root: &Path,
         file_size: i64,
@@ -188,18 +189,18 @@ impl Restoring {
         );
         let path = self.path(base);
         if self.file_bases.last() != Some(&base) {
-            with_error_path(
+            map_write_error(
                 &path,
                 self.last_file
                     .take()
                     .map_or(Ok(()), |file| file.sync_data()),
             )?;
-            let file = with_error_path(&path, RealDisk.create(&path))?;
-            with_error_path(&path, file.allocate(0, self.file_size as u64))?;
+            let file = map_write_error(&path, RealDisk.create(&path))?;
+            map_write_error(&path, file.allocate(0, self.file_size as u64))?;
             self.file_bases.push(base);
             self.last_file = Some(file);
         }
-        with_error_path(
+        map_write_error(
             &path,
             self.last_file.as_ref().map_or(Ok(()), |file| {
                 file.write_all_at(bytes, offset_in_file as u64)
@@ -211,7 +212,7 @@ impl Restoring {
     pub fn finish(mut self, end: i64, queue_list: &str) -> Result<(), StoreError> {
         let first = self.file_bases.first().copied().unwrap_or(end);
         while let Some(base) = self.file_bases.pop_if(|base| *base >= end) {
-            with_error_path(&self.path(base), RealDisk.remove_file(&self.path(base)))?;
+            map_write_error(&self.path(base), RealDisk.remove_file(&self.path(base)))?;
         }
         if let Some(&base) = self.file_bases.last() {
             let truncated = RealDisk.open(&self.path(base)).and_then(|file| {
@@ -219,7 +220,7 @@ impl Restoring {
                 file.allocate(0, self.file_size as u64)?;
                 file.sync_data()
             });
-            with_error_path(&self.path(base), truncated)?;
+            map_write_error(&self.path(base), truncated)?;
         }
         self.write_checkpoint(first, end)?;
         replace_file(&RealDisk, &self.root.join("queues"), queue_list.as_bytes())?;
@@ -229,6 +230,6 @@ impl Restoring {
             RealDisk.rename(&self.log_folder(), &self.root.join("commitlog"))?;
             RealDisk.sync_folder(&self.root)
         });
-        with_error_path(&self.root, renamed)
+        map_write_error(&self.root, renamed)
     }
 }

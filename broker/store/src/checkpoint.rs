@@ -12,11 +12,11 @@
 //! | 48 | 8 | dispatched offset: queue entries and index of every record below it are on disk |
 //! | 56 | 24 | copy of the three times: if they differ from 0..24, RocketMQ has run since, and the extension is stale |
 //! | 80 | 4 | CRC-32 of 32..80 |
-//! | 84 | 8 | entered offset: like the dispatched offset, but not lowered when queue entries are rewritten |
-//! | 92 | 4 | CRC-32 of 32..92; if it is wrong, the entered offset is the dispatched one |
-//! | 96 | 8 | log start: the broker has deleted no log file from here on, so a missing one is lost |
+//! | 84 | 8 | entered offset: every record below it has had a queue entry, even if that is now being rewritten |
+//! | 92 | 4 | CRC-32 of 32..92; if it is wrong, the dispatched offset serves as the entered offset |
+//! | 96 | 8 | log start: the broker has deleted no log file from here on, so a missing file means lost data |
 //! | 104 | 4 | CRC-32 of 96..104; if it is wrong, the log start is unknown |
-//! | 108 | 8 | confirmed offset: the log below it is committed in the broker set (a master and its slaves) |
+//! | 108 | 8 | confirmed offset: the high watermark of the broker set |
 //! | 116 | 4 | CRC-32 of 108..116; if it is wrong, the confirmed offset is 0 |
 //! | 120 | 3976 | zeros |
 //!
@@ -103,8 +103,8 @@ impl CheckpointContent {
     }
 
     /// Lowers the dispatched and the entered offset to `from`, before a damaged range of the log that begins there is
-    /// repaired. The repaired records have never had queue entries. If they stayed below the entered offset, and their
-    /// queue did not exist, recovery would conclude that their topic was deleted.
+    /// repaired. The repaired records have never had queue entries, so their queue may not exist. With a higher entered
+    /// offset, recovery would conclude that their topic was deleted.
     pub(crate) fn mark_never_dispatched(
         &self,
         disk: &dyn Disk,
@@ -122,7 +122,7 @@ impl CheckpointContent {
         content.write(disk, root)
     }
 
-    /// Overwrites these fields in the existing file, and leaves the log start and the confirmed offset unchanged.
+    /// Writes `self` into the existing file, and leaves the log start and the confirmed offset unchanged.
     fn write(&self, disk: &dyn Disk, root: &Path) -> Result<(), StoreError> {
         let path = root.join("checkpoint");
         disk.open(&path)

@@ -16,7 +16,7 @@ use crate::error::AppendError;
 use crate::offset::{PhysicalOffset, QueueOffset};
 use crate::recent_records::PropertiesDigest;
 
-static CHECKSUM_PROPERTY_FINDER: LazyLock<Finder<'_>> = LazyLock::new(|| Finder::new(name::SEAL));
+static SEAL_PROPERTY_FINDER: LazyLock<Finder<'_>> = LazyLock::new(|| Finder::new(name::SEAL));
 
 /// A message to append. Topic, queue, flags and properties must be final; the broker has already handled delays and
 /// transactions.
@@ -91,7 +91,7 @@ pub(crate) struct Limits {
 
 impl AppendMessage<'_> {
     pub(crate) fn prepare(&self, limits: Limits) -> PreparedMessage {
-        let cleaned_properties = self.properties_without_checksum();
+        let cleaned_properties = self.properties_without_seal();
         let message = self.with_properties(cleaned_properties.as_ref());
         match message.validated_len(limits) {
             Err(refused) => PreparedMessage {
@@ -121,12 +121,12 @@ impl AppendMessage<'_> {
     /// Returns the properties without the seal. A message carries a seal if an application has consumed it and sends it
     /// on. `None` if there is no seal. Invalid properties also give `None`, so that `validated_len` sees them unchanged
     /// and refuses the message.
-    fn properties_without_checksum(&self) -> Option<PropertiesBuf> {
+    fn properties_without_seal(&self) -> Option<PropertiesBuf> {
         let texts = [self.properties, self.appended_properties];
-        let has_checksum = texts
+        let has_seal = texts
             .iter()
-            .any(|text| CHECKSUM_PROPERTY_FINDER.find(text).is_some());
-        if !has_checksum || texts.into_iter().any(is_torn) {
+            .any(|text| SEAL_PROPERTY_FINDER.find(text).is_some());
+        if !has_seal || texts.into_iter().any(is_torn) {
             return None;
         }
         let mut cleaned_properties = PropertiesBuf::new();

@@ -4,9 +4,9 @@
 //! at most 64 messages or 256 KiB at a time. Under it, each message gets its queue offset, and its record is written to
 //! its final position and checksummed. Then the records are published together.
 //!
-//! An append does not wait for the disk. If the preallocator is behind, there is no *room*, and the caller gets a
-//! [`RoomTicket`] on which to wait before it retries. There is no allocation per message or batch once the scratch
-//! memory has grown.
+//! An append does not wait for the disk. If the preallocator is behind, the append finds *no room*, and the caller gets
+//! a [`RoomTicket`] on which to wait before it retries. A full disk refuses the append instead. There is no allocation
+//! per message or batch once the scratch memory has grown.
 //!
 //! A *unit* is stored or refused as a whole: one message, or one client batch.
 //!
@@ -94,10 +94,9 @@ pub(crate) struct Appender {
     counters: Arc<Counters>,
     clock: StoreClock,
     max_message_size: AtomicUsize,
-    /// Bytes at the end of the last file that producers cannot use while there is no next file.
+    /// The size of the headroom, which `check_room` explains.
     journal_headroom: AtomicUsize,
-    /// Further bytes of the disk that are withheld from producers. They are kept for the journal, and for copying
-    /// waiting messages out of the oldest file so that it can be deleted.
+    /// The size of the reserve, which `check_room` explains.
     reserved_bytes: AtomicUsize,
     /// Whether appends of `Author::Timer` may currently use the reserved bytes.
     timer_may_use_reserve: AtomicBool,
@@ -114,7 +113,7 @@ struct State {
     lock_acquisitions: u64,
     /// The records written since the lock was taken, for the cache of recent records.
     written: Vec<RecentRecord>,
-    /// The length of the last append for which the disk had no room.
+    /// The length of the last append that was refused for lack of disk space.
     refused_len: usize,
 }
 
@@ -288,16 +287,16 @@ impl Appender {
         let first_outcome = outcomes.len();
         let (mut done, mut stored, mut bytes, mut refused) = (0, 0, 0, 0);
         let mut has_room = true;
-        while let Some(unit_size) = unit_len(messages.get(done..).unwrap_or_default()) {
-            let range = done..done + unit_size;
+        while let Some(count) = messages_in_first_unit(messages.get(done..).unwrap_or_default()) {
+            let range = done..done + count;
             let (Some(unit_messages), Some(unit_prepared)) =
                 (messages.get(range.clone()), prepared.get_mut(range))
             else {
                 break;
             };
-            let len = len_after_fitting_to_file(unit_prepared, self.log.file_size() as usize);
+            let len = fit_unit_to_file(unit_prepared, self.log.file_size() as usize);
             let exceeds_lock_limit =
-                stored + unit_size > MAX_MESSAGES_PER_LOCK || bytes + len > MAX_BYTES_PER_LOCK;
+                stored + count > MAX_MESSAGES_PER_LOCK || bytes + len > MAX_BYTES_PER_LOCK;
             // All messages stored under one lock must be in the same file.
             if stored > 0 && (exceeds_lock_limit || !state.fits(len)) {
                 break;
@@ -311,16 +310,16 @@ impl Appender {
                 outcomes,
             ) {
                 UnitOutcome::Stored => {
-                    stored += unit_size;
+                    stored += count;
                     bytes += len;
                 }
-                UnitOutcome::Refused => refused += unit_size,
+                UnitOutcome::Refused => refused += count,
                 UnitOutcome::NoRoom => {
                     has_room = false;
                     break;
                 }
             }
-            done += unit_size;
+            done += count;
         }
         if stored > 0
             && let Err(refusal) = self.publish_written(state, (author, now), stored, bytes)
@@ -352,8 +351,8 @@ impl Appender {
         }
     }
 
-    /// Publishes the `count` records of `bytes` bytes that were written since the lock was taken. After an error, the
-    /// caller must roll them back.
+    /// Publishes the `count` records that were written since the lock was taken. `bytes` is their total length. After
+    /// an error, the caller must roll them back.
     #[inline(always)]
     fn publish_written(
         &self,
@@ -461,9 +460,9 @@ impl Appender {
         UnitOutcome::Stored
     }
 
-    /// Makes sure that `len` bytes and an end mark fit into prepared pages of the current file. Starts the next file if
-    /// this one is too full. `Err(None)` means that the preallocator is still working, so the caller should wait;
-    /// `Err(Some(_))` means that the append is refused.
+    /// Makes sure that `len` bytes and an end mark fit into the current file, and that their pages are ready. Starts
+    /// the next file if this one is too full. `Err(None)` means that the preallocator is still working, so the caller
+    /// should wait; `Err(Some(_))` means that the append is refused.
     fn ensure_room(
         &self,
         state: &mut State,
@@ -627,9 +626,9 @@ enum UnitOutcome {
     NoRoom,
 }
 
-/// Returns the total length of the unit's records. If they would not fit into one file, first drops their seals, which
-/// are optional.
-fn len_after_fitting_to_file(unit: &mut [PreparedMessage], file_size: usize) -> usize {
+/// Drops the unit's seals, which are optional, if its records would not fit into one file. Returns the records' total
+/// length.
+fn fit_unit_to_file(unit: &mut [PreparedMessage], file_size: usize) -> usize {
     let len = |unit: &[PreparedMessage]| unit.iter().map(|prepared| prepared.len).sum::<usize>();
     if len(unit) + BLANK_LEN > file_size {
         for prepared in unit.iter_mut() {
@@ -639,8 +638,7 @@ fn len_after_fitting_to_file(unit: &mut [PreparedMessage], file_size: usize) -> 
     len(unit)
 }
 
-/// Number of messages in the first unit.
-fn unit_len(messages: &[AppendMessage<'_>]) -> Option<usize> {
+fn messages_in_first_unit(messages: &[AppendMessage<'_>]) -> Option<usize> {
     let (_, rest) = messages.split_first()?;
     Some(
         1 + rest

@@ -104,8 +104,8 @@ impl QueueOffsets {
         queues.filter(|(_, next)| *next > 0)
     }
 
-    /// Sets the next offset of `record`'s queue to the record's own queue offset plus 1. This may lower the next
-    /// offset. The topic was then deleted and created again, and its queue continues from the lower offset.
+    /// Sets the next offset of `record`'s queue to the record's own queue offset plus 1. This lowers the next offset if
+    /// the topic was deleted and created again.
     pub(crate) fn advance_past(&mut self, record: &RecordRef<'_>) {
         if has_queue_offset(record.sys_flag()) {
             *self.next_mut(record.topic(), record.queue_id()) =

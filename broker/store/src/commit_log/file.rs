@@ -58,6 +58,7 @@ impl LogFile {
         }
     }
 
+    /// Another handle to the same file, whose reads use `read_from`.
     pub(crate) fn for_reading(&self, read_from: ReadFrom) -> Self {
         Self {
             read_from,
