@@ -109,8 +109,8 @@ pub(crate) fn any_address(addrs: &BTreeMap<i64, String>) -> Option<&str> {
         .map(String::as_str)
 }
 
-/// Returns `(address, is_slave)`. Prefers broker `id`. If `id` names a slave that is not listed, tries `id + 1`. The
-/// last resort is the broker with the lowest id.
+/// The broker to pull from, as `(address, is_slave)`. Prefers broker `id`. If `id` names a slave that is not listed,
+/// tries `id + 1`. The last resort is the broker with the lowest id.
 pub(crate) fn address_to_read(addrs: &BTreeMap<i64, String>, id: i64) -> Option<(&str, bool)> {
     let found = addrs
         .get_key_value(&id)

@@ -255,7 +255,7 @@ impl ConsumeHook for Tracer {
                     &now,
                     &region,
                     &group,
-                    // The id that links this record to its `SubAfter` record. The message's id follows.
+                    // This id links the record to its `SubAfter` record. The next field is the message's id.
                     &consuming.id,
                     &id,
                     &retries,

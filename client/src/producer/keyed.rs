@@ -1,8 +1,8 @@
 //! Hashes the key of `send_keyed` to a queue, so that messages with the same key keep their order.
 //!
-//! By default the key selects among the writable queues of the topic's current route, so keys move when a broker goes
-//! down. The setting `strict_order` uses a stable list instead: the topic's order configuration or, if it has none, the
-//! queues of every broker seen in the topic's routes so far.
+//! By default the key selects among the writable queues of the topic's current route, so keys change queues when a
+//! broker goes down. The setting `strict_order` uses a stable list instead: the topic's order configuration or, if it
+//! has none, the queues of every broker seen in the topic's routes so far.
 
 use minimq_protocol::body::MessageQueue;
 use minimq_protocol::hash::java_string_hash;

@@ -50,7 +50,7 @@ impl PendingQueue {
         self.waiting.len() >= batching.max_messages || self.bytes >= batching.max_bytes
     }
 
-    /// Messages whose deadline has passed get a batch of their own, so that their failure affects no others.
+    /// Messages with too little time left get a batch of their own, so that their timeout does not fail the others.
     fn take_batch(&mut self, batching: Batching) -> (Vec<Message>, Vec<SendWaiter>) {
         let (mut messages, mut waiters, mut bytes) = (Vec::<Message>::new(), Vec::new(), 0);
         let now = Instant::now();
@@ -99,8 +99,9 @@ pub(super) async fn send(
         .clone();
     let (result_sender, receipt) = oneshot::channel();
     let enqueue = async {
-        // Without `unconstrained`, a task that has used up tokio's cooperative budget would yield before queuing for
-        // the lock, and a later send could overtake it.
+        // This fair lock keeps a topic's sends in order while they wait for a route or for capacity. Without
+        // `unconstrained`, a task that has used up tokio's cooperative budget would yield before queuing for the lock,
+        // and a later send could overtake it.
         let _guard = unconstrained(admission_lock.lock()).await;
         let queue = shared.queue_of_key(&topic, key).await?;
         let Ok(permit) = pending_queues.capacity.clone().acquire_owned().await else {
@@ -135,7 +136,7 @@ pub(super) async fn send(
     };
     let timeout_text =
         || "there was no route, or no batch was sent to make room for another message".to_owned();
-    // `acquire_within` serves only as a timeout here. The first `?` returns that timeout, and the second the error of
+    // `acquire_within` serves only as a timeout here. The first `?` is for its error, and the second for the error of
     // `enqueue`.
     acquire_within(
         async { Ok(enqueue.await) },
@@ -189,7 +190,8 @@ async fn run_batch_sender(shared: Arc<ProducerState>, queue: MessageQueue) {
     }
 }
 
-/// Removes the pending queue if its task is dropped, which fails the waiting sends. `None` disarms the guard.
+/// Removes the pending queue if its task is dropped, which fails the waiting sends. Setting the second field to `None`
+/// disarms the guard.
 struct RemoveOnDrop<'e>(&'e ProducerState, Option<&'e MessageQueue>);
 
 impl Drop for RemoveOnDrop<'_> {

@@ -1,4 +1,5 @@
-//! The data structures of `Producer::send_batched`.
+//! The data structures of `Producer::send_batched`. A `Batch` is open while it collects messages. When it is full or
+//! due, it is sent as a `FullBatch`. The callers wait for its `BatchOutcome`.
 
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
@@ -54,6 +55,7 @@ pub(super) struct Batch {
     /// The messages' unique ids, joined by `,`.
     pub(super) keys: String,
     pub(super) count: usize,
+    /// The total size of the messages' records, even of one too large to be put into `records`.
     pub(super) bytes: usize,
     pub(super) outcome: Arc<BatchOutcome>,
 }
@@ -78,8 +80,8 @@ pub(super) struct BatchReceipt {
     id_ends: Vec<usize>,
     /// The same for `combined.offset_id`.
     offset_id_ends: Vec<usize>,
-    /// The same for the placements. The broker reports placements only if it has found a duplicate, since the messages'
-    /// offsets are then not consecutive.
+    /// The same for the placements, which give each message's queue and offset. The broker reports them only if it has
+    /// found a duplicate, since the offsets are then not consecutive.
     placement_ends: Vec<usize>,
 }
 

@@ -30,6 +30,7 @@ const FAILURE_LATENCY: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
 pub(super) struct QueueSelector {
+    /// By topic: the round-robin position.
     counters: DashMap<String, Arc<AtomicUsize>>,
     /// `None` unless slow brokers are to be avoided.
     latencies: Option<Mutex<BrokerLatencies>>,

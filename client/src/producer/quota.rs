@@ -4,9 +4,9 @@
 //! time, the oldest send is retried alone. Each answer that is not a refusal allows one more send in flight, like TCP's
 //! slow start, so the broker is not flooded with sends that it must refuse.
 //!
-//! A send is *ordered* if the caller or its key has chosen the message queue. It always goes through a wait queue, so
-//! that it keeps its place among the others. An ordered send that starts while another is in flight carries the request
-//! flag `FLAG_FOLLOWS`. The flag tells the broker not to store this send if it has refused the earlier one.
+//! A send is *ordered* if the caller has chosen the message queue, directly or by a key. It always goes through a wait
+//! queue, so that it keeps its place. An ordered send that starts while another is in flight carries the request flag
+//! `FLAG_FOLLOWS`. The flag tells the broker not to store this send if it has refused the earlier one.
 
 use std::time::Duration;
 

@@ -30,8 +30,8 @@ const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct QuotaWaitQueues {
-    /// Keyed by the hash of topic and broker, and for ordered sends also the queue id. An entry exists while it has
-    /// sends.
+    /// The key is a hash of the topic, the broker and, for ordered sends, the message queue's id. An entry exists while
+    /// it has sends.
     by_key: Mutex<HashMap<u64, WaitQueue>>,
     hasher: RandomState,
     next_ticket: AtomicU64,
@@ -162,7 +162,7 @@ impl QuotaWaiter<'_> {
         wake.clone()
     }
 
-    /// Runs `call`. Its first poll writes the request, and the next waiting send may then proceed.
+    /// The first poll of the given future writes the request, and the next waiting send may then proceed.
     pub(super) async fn call<T>(&self, call: impl Future<Output = T>) -> T {
         let mut call = pin!(call);
         // Only a send that has had to wait is listed in `waiting`.

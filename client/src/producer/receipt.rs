@@ -11,9 +11,11 @@ use crate::core::header_of;
 use crate::error::{Error, Result};
 use crate::settings::Settings;
 
-/// If a send had duplicates, the receipt's `transaction_id` has the form `repeats=PLACEMENTS ID`, where `ID` is the
-/// broker's transaction id or recall handle, if any. The placements are packed into that field because adding a field
-/// to `SendReceipt` would break programs that construct or destructure it.
+/// If the topic already had a message of the send, the broker answers with *placements*: a comma-separated list with
+/// `QUEUE:OFFSET` for each new message, and `QUEUE:OFFSET:FIRST_KEY` for each duplicate.
+///
+/// A new field for them would break programs that construct or destructure a `SendReceipt`. So they are packed into
+/// `transaction_id`, as `repeats=PLACEMENTS ID`. `ID` is the broker's transaction id or recall handle, if any.
 const DUPLICATES_PREFIX: &str = "repeats=";
 
 /// How a message was stored.

@@ -69,8 +69,8 @@ pub(super) async fn request(
     }
 }
 
-/// Before the first request to a topic, looks up the reply topics of its clusters, and sends their brokers a heartbeat
-/// so that they can push replies to this client.
+/// Before the first request to a topic, looks up the reply topic of each cluster in its route. Then sends the brokers a
+/// heartbeat, so that they can push replies to this client.
 async fn register_for_replies(
     shared: &ProducerState,
     topic: &str,

@@ -1,16 +1,17 @@
 //! The producer's general send path: encodes a message, chooses a queue, and retries or fails over until the message is
 //! stored or the deadline passes.
 //!
-//! A send takes a permit, makes a first `attempt`, and passes the result to `retry_until_done`. Its `SendTarget`
-//! decides where a retry goes:
+//! A send takes an in-flight permit, makes a first `attempt`, and passes the result to `retry_until_done`. Its
+//! `SendTarget` decides where a retry goes:
 //!
 //! - `Any`: the producer chooses the queue, and prefers another broker.
 //! - `Selected`: a function chooses the queue, anew for each attempt.
 //! - `Queue`: the queue is fixed. An attempt that may have stored the message is not repeated, unless the send is
 //!   pinned (see below).
 //!
-//! Only the broker set that has the first copy recognises a duplicate. So after an attempt that may have stored the
-//! message, a send to a deduplicating topic is *pinned*: all retries go to that attempt's queue.
+//! A topic with `dedup.window` drops a repeated message, but only at the broker set that has the first copy. So after
+//! an attempt that may have stored the message, a send to such a topic is *pinned*: all retries go to that attempt's
+//! queue.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -227,7 +228,7 @@ impl ProducerState {
         mut result: Result<SendReceipt>,
     ) -> Result<SendReceipt> {
         // The latest error of an earlier attempt that may have reached a broker.
-        let mut ambiguous_error = None;
+        let mut maybe_stored_error = None;
         loop {
             let error = match result {
                 Ok(receipt) => return Ok(receipt),
@@ -241,26 +242,25 @@ impl ProducerState {
                 .await;
             let may_retry = self.may_retry(&error, &target, &attempts);
             let backoff = match error {
-                // Use no backoff after a transport error if exactly one attempt so far has not counted towards the
-                // retry limit. Typically the first attempt could not connect, and another broker can be tried at once.
+                // If the first attempt could not connect, another broker can be tried at once. Such an attempt does
+                // not count towards the retry limit, so the two counts differ by one.
                 Error::Call(_) if attempts.counted_attempts + 1 == attempts.total_attempts => {
                     Duration::ZERO
                 }
                 _ => attempts.backoff,
             };
             if !may_retry || Instant::now() + backoff >= attempts.deadline {
-                // If the last error implies that nothing was stored, return `ambiguous_error` instead. An earlier
-                // attempt may have stored the message, so the caller must not assume that resending creates no
-                // duplicate.
-                let error = ambiguous_error
+                // If the last error implies that nothing was stored, return `maybe_stored_error` instead. Otherwise the
+                // caller would assume that resending creates no duplicate.
+                let error = maybe_stored_error
                     .filter(|_| error.never_sent() || is_over_quota(&error))
                     .unwrap_or(error);
                 return Err(attempts.into_error(&outgoing.topic, error));
             }
             if !error.never_sent() {
-                ambiguous_error = Some(error);
+                maybe_stored_error = Some(error);
             }
-            // Only the first retry may go without any pause.
+            // Only the first retry may go without a pause. Later ones wait even if `backoff` is zero.
             if attempts.total_attempts > 1 || !backoff.is_zero() {
                 attempts.backoff = (attempts.backoff * 2).min(MAX_BACKOFF);
                 tokio::time::sleep(backoff.max(INITIAL_BACKOFF)).await;
@@ -313,8 +313,8 @@ impl ProducerState {
         // another broker set, which could not recognise the duplicate. Skip the lookup if neither applies.
         if may_pin && (matches!(target, SendTarget::Queue(_)) || self.may_reach_several_sets(topic))
         {
-            // If no broker says whether the topic deduplicates, pin only after a timeout. The broker may then just be
-            // slow, so trying another would risk a duplicate and gain little.
+            // If it is unknown whether the topic deduplicates, pin only if an attempt has timed out. That attempt's
+            // broker may just be slow, so trying another would risk a duplicate and gain little.
             let pin_if_unknown = attempts.has_timed_out && matches!(target, SendTarget::Any);
             let has_window = self.has_dedup_window(topic, attempts.deadline).await;
             attempts.pinned_to_queue = has_window.ok().flatten().unwrap_or(pin_if_unknown);
@@ -474,8 +474,8 @@ impl ProducerState {
     }
 
     /// Counts a failed attempt towards the retry limit if it may have reached a broker, unless the master was changing.
-    /// With the setting `retry_if_unconfirmed` and the argument `may_resend_unconfirmed`, turns an unconfirmed receipt
-    /// into a retryable error.
+    /// A receipt whose flush or replication is unconfirmed becomes a retryable error, if `retry_if_unconfirmed`,
+    /// `may_resend_unconfirmed` and the retry limit all allow it.
     pub(super) fn evaluate_attempt(
         &self,
         addr: &str,
@@ -558,7 +558,7 @@ impl ProducerState {
             .await
     }
 
-    /// No timer is created if the route is cached.
+    /// Like `route`, but a lookup fails at `deadline`.
     pub(super) async fn route_with_deadline(
         &self,
         topic: &str,
@@ -689,6 +689,7 @@ impl SendAttempts {
         }
     }
 
+    /// The history of a send whose first attempt was made by `fast_path`.
     pub(super) fn after_first(started: Instant, timeout: Duration, queue: &MessageQueue) -> Self {
         let mut attempts = Self::new(started, timeout);
         attempts.total_attempts = 1;

@@ -36,7 +36,7 @@ pub(crate) struct ProducerState {
     /// Topics that are ready for `Producer::request`: the client has sent a heartbeat to the brokers that deliver their
     /// replies.
     pub(super) request_topics: DashSet<String>,
-    /// The fast path's cache of queues and connections, by topic.
+    /// By topic: the queues and connections that `fast_path` uses.
     pub(super) destinations: DashMap<String, Arc<Destinations>>,
     /// By broker address: the highest delay level that the broker supports. Filled on demand.
     pub(super) delay_levels: DashMap<String, i32>,

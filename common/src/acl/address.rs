@@ -60,7 +60,7 @@ impl AddressList {
         Ok(list)
     }
 
-    /// Adds an entry. If it is wrong, the list is unchanged.
+    /// Adds an entry. If it is invalid, the list is unchanged.
     ///
     /// # Errors
     /// [`AddressError`] with the entry.

@@ -208,7 +208,7 @@ pub fn audit_change_via(
 }
 
 impl AccessControl {
-    /// Begins the audit line of an administrative request that has passed its check.
+    /// Begins the audit line of an administrative request that access control has allowed.
     #[must_use]
     pub fn audit_change(&self, request: &Command, peer: IpAddr) -> AuditedChange {
         audit_change_via(self, request, peer.into())
