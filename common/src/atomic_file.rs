@@ -1,6 +1,6 @@
-//! State files that survive a crash or power cut at any moment (`ConfigManager` of RocketMQ 4.9.8). The new content
-//! is written and synced as `NAME.tmp`, the old file becomes `NAME.bak`, then a rename puts the new file in place.
-//! `NAME` exists at every moment, and readers fall back to `NAME.bak`.
+//! State files that survive a crash or power cut at any moment (`ConfigManager` of RocketMQ 4.9.8). The new content is
+//! written and synced as `NAME.tmp`, the old file is hard-linked as `NAME.bak`, then a rename puts the new file in
+//! place. `NAME` exists at every moment, and readers fall back to `NAME.bak`.
 //!
 //! A file that is bind-mounted by itself, as configuration files in containers are, cannot be renamed over. It is
 //! overwritten in place.
@@ -257,7 +257,7 @@ fn keep_backup(target: &Path) -> Result<(), AtomicFileError> {
     let staging = with_suffix(&backup, ".tmp");
     let _ = fs::remove_file(&staging);
     if fs::hard_link(target, &staging).is_err() {
-        // The file system has no hard links.
+        // Some file systems have no hard links.
         fs::copy(target, &staging).map_err(io_error("copy to", &staging))?;
         File::open(&staging)
             .and_then(|file| file.sync_all())

@@ -71,8 +71,8 @@ impl Clock {
         }
     }
 
-    /// The shared millisecond counter of a manual clock, so that another clock type can follow it. `None` for the
-    /// system clock.
+    /// The shared millisecond counter of a manual clock, so that the store's clock can follow it. `None` for the system
+    /// clock.
     #[doc(hidden)]
     #[must_use]
     pub fn manual_ms(&self) -> Option<Arc<AtomicI64>> {

@@ -16,8 +16,8 @@ use crate::unidentified::{EvictionToken, UnidentifiedConnections};
 /// The maximum size of a request's head in bytes, and the maximum number of its headers.
 const MAX_HEAD: usize = 64 * 1024;
 const MAX_HEADERS: usize = 100;
-/// How many bytes of a refused request are still read and discarded. A browser shows the refusal only after it has sent
-/// its whole request.
+/// How many bytes of an invalid or oversized request are still read and discarded. A browser shows the refusal only
+/// after it has sent its whole request.
 const MAX_DRAINED_BYTES: u64 = 64 << 20;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -112,6 +112,7 @@ impl Response {
 /// Like [`Response`], but the body may also be a binary file to download.
 #[derive(Debug, Clone)]
 pub struct Reply {
+    /// The status and the headers. Its body is unused.
     head: Response,
     file_name: Option<String>,
     body: Vec<u8>,
@@ -210,8 +211,8 @@ impl HttpAcceptor {
         A: FnOnce(Request) -> F,
     {
         let (tls, eviction) = (self.tls.clone(), self.awaiting_request.add());
-        // While this connection holds the token `eviction`, the acceptor may evict it to make room for a newer one. The
-        // acceptor does so by cancelling the token, which ends the future below.
+        // The acceptor evicts this connection by cancelling the token, which ends the future below. It can do so only
+        // while the `Arc` in `eviction` lives. `cancellation` is cloned from inside the `Arc`, so it does not count.
         let cancellation = (*eviction).clone();
         let exchange = async move {
             let stream = match tls {
@@ -229,7 +230,8 @@ impl HttpAcceptor {
     }
 }
 
-/// Reads a request, sends the answer and closes the connection. `max_body` is the limit of a body in bytes.
+/// Serves one request without an `HttpAcceptor`, and so without TLS or eviction. `max_body` is the limit of a body in
+/// bytes.
 ///
 /// # Errors
 /// The connection failed.
@@ -263,8 +265,8 @@ where
         None => return Ok(()),
         Some(read) => read,
     };
-    // A valid request drops the eviction token here, which protects the connection from eviction. A refused request
-    // keeps the token, so its connection can still be evicted while its input is drained.
+    // For a valid request, `then_some` drops `eviction`, so the acceptor can no longer evict the connection. A refused
+    // request keeps it, and can still be evicted while its input is drained.
     let _evictable_while_draining = request_or_refusal.is_err().then_some(eviction);
     let is_refused = request_or_refusal.is_err();
     let with_body = request_or_refusal

@@ -122,8 +122,8 @@ pub enum LoggingError {
 pub struct Logging {
     filter: reload::Handle<EnvFilter, Registry>,
     dropped: ErrorCounter,
-    /// Dropping this guard logs the remaining counts of repeated lines. It is declared before `_worker`, so that the
-    /// writer thread still runs then.
+    /// Dropping this guard logs the last counts of suppressed lines (module `repeats`). It is declared before
+    /// `_worker`, so that the writer thread still runs then.
     _final_counts: Option<repeats::FinalCounts>,
     _worker: WorkerGuard,
 }

@@ -1,8 +1,8 @@
 //! `Config`: the configuration of a running server. Reads take no lock. Updates at run time are atomic, and are saved
 //! to the properties file.
 //!
-//! An *overlay* is a set of values from outside this server, for example from the catalog. It overrides all local
-//! sources (file, environment, command line).
+//! An *overlay* is a set of values from outside this server, for example from the catalog. It overrides the local
+//! values. A later update of a key removes that key from the overlay.
 
 use std::collections::{HashMap, HashSet};
 use std::path::PathBuf;
@@ -154,8 +154,8 @@ impl<T: Section> Config<T> {
         let mut problems =
             sources.ignored_security_settings::<T>(&|key| effective_value_of::<T>(&effective, key));
         expand_paths::<T>(&mut effective, &mut warnings, &mut problems);
-        // If this server has the key `aclFile`, default it to a file found in the usual locations. The loop below
-        // overrides that with an explicit setting.
+        // `aclFile` defaults to an ACL file under RocketMQ's home folder or beside the configuration file. The loop
+        // below overrides that with an explicit setting.
         let home = effective_value_of::<T>(&effective, "rocketmqHome");
         if let Some(file) =
             find_key::<T>("aclFile").and_then(|_| paths::find_acl_file(home, sources.file()))
@@ -361,8 +361,8 @@ impl<T: Section> Config<T> {
         Ok(update)
     }
 
-    /// Changes values in memory only, even those of immutable keys. For settings that the server itself decides to
-    /// override.
+    /// Changes values in memory only, even those of immutable keys. For values that the server chooses itself, such as
+    /// a broker's role after an election.
     #[doc(hidden)]
     pub fn override_with(&self, change: impl FnOnce(&mut T)) {
         let _guard = self.state.lock();
@@ -439,9 +439,11 @@ impl<T: Section> Config<T> {
     }
 }
 
-/// Extra methods of `Config` for a server that has more configuration sources than [`Sources`] covers.
+/// Extra methods of `Config` for a server with more sources than [`Sources`] covers, such as a broker's presets and the
+/// catalog.
 pub trait LayeredConfig<T>: Sized {
-    /// All values that `sources` set. Later ones override earlier ones.
+    /// The first half of `Config::load`: reads the settings of `sources` without parsing their values. Later ones
+    /// override earlier ones.
     ///
     /// # Errors
     /// The file cannot be read.
@@ -450,7 +452,7 @@ pub trait LayeredConfig<T>: Sized {
         warnings: &mut Vec<Warning>,
     ) -> Result<Vec<RawSetting>, ConfigError>;
 
-    /// Like [`Config::load`], but the caller supplies all values, in order of increasing precedence.
+    /// The second half of [`Config::load`]: builds the configuration from settings in order of increasing precedence.
     ///
     /// # Errors
     /// As `Config::load`.
@@ -467,7 +469,7 @@ pub trait LayeredConfig<T>: Sized {
     /// any.
     fn overriding_origin(&self, key: &str) -> Option<Origin>;
 
-    /// Replaces the overlay, whose values must be valid. A later update of a key removes that key from the overlay.
+    /// Replaces the overlay. The new values must be valid.
     fn set_overlay(&self, overlay: &[(&str, &str)]) -> Update;
 
     /// Returns the values as they would be after [`Self::set_overlay`], but changes nothing.
@@ -549,8 +551,8 @@ struct Loader<T> {
 impl<T: Section> Loader<T> {
     /// `key` is `None` if the setting's key is unknown.
     fn apply(&mut self, key: Option<&'static Key>, setting: RawSetting) {
-        // An unknown or ignored key is an error if it asks for durability or security. Otherwise it only causes a
-        // warning.
+        // An unknown or ignored key usually causes only a warning. It is an error if the operator may rely on it for
+        // durability or security.
         if key.is_none_or(|key| key.ignored.is_some())
             && let Some(expected) = safety::rejection_reason(&setting.key, &setting.value)
         {
@@ -594,8 +596,8 @@ impl<T: Section> Loader<T> {
                 reason,
             });
         }
-        // The value may have to be clamped, or may contain quotes or a `#` comment. `remark` then says so. It becomes a
-        // warning, or part of the error if the value cannot be parsed.
+        // `remark` tells the operator that the value was clamped as in RocketMQ, or contains quotes or a `#` comment.
+        // It becomes a warning, or part of the error if the value cannot be parsed.
         let (effective_value, remark) = match adapted::clamped(key.name, value) {
             Some(clamped) => (clamped.value, Some(clamped.reason)),
             None => (value, literal_syntax_warning(value)),
@@ -648,12 +650,12 @@ fn last_of_each_key<T: Section>(
     effective
 }
 
-/// The text of a key's setting in `given`, or else of the key's default. `None` if the text is blank.
+/// The text of a key's setting in `effective`, or else of the key's default. `None` if the text is blank.
 fn effective_value_of<T: Section>(
-    given: &[(Option<&'static Key>, RawSetting)],
+    effective: &[(Option<&'static Key>, RawSetting)],
     name: &str,
 ) -> Option<String> {
-    let found = given
+    let found = effective
         .iter()
         .find(|(key, _)| key.is_some_and(|key| key.is(name)));
     let mut value = found.map(|(_, setting)| setting.value.clone());
@@ -667,14 +669,15 @@ fn effective_value_of<T: Section>(
     value.filter(|value| !value.trim().is_empty())
 }
 
-/// Expands `~` and variables in the values of path keys, unless the unexpanded path exists.
+/// Expands `~` and variables in the values of path keys. A path that exists as written is kept, because it may hold a
+/// store.
 fn expand_paths<T: Section>(
-    given: &mut [(Option<&'static Key>, RawSetting)],
+    effective: &mut [(Option<&'static Key>, RawSetting)],
     warnings: &mut Vec<Warning>,
     problems: &mut Vec<Problem>,
 ) {
-    for at in 0..given.len() {
-        let (Some(key), RawSetting { value, origin, .. }) = &given[at] else {
+    for at in 0..effective.len() {
+        let (Some(key), RawSetting { value, origin, .. }) = &effective[at] else {
             continue;
         };
         if !paths::is_path(key) {
@@ -689,8 +692,8 @@ fn expand_paths<T: Section>(
             });
             continue;
         }
-        match paths::expand(value, &|name| effective_value_of::<T>(given, name)) {
-            Ok(expanded) => given[at].1.value = expanded,
+        match paths::expand(value, &|name| effective_value_of::<T>(effective, name)) {
+            Ok(expanded) => effective[at].1.value = expanded,
             Err(expected) => problems.push(problem(key, value, expected, origin.clone())),
         }
     }

@@ -1,5 +1,6 @@
 //! Configuration. Each key is declared once with `config!`: its name, type, default, description and flags. From the
-//! declaration, the macro generates the struct, the parser, the listing and the rules for changes at run time.
+//! declaration, the macro generates the struct, the parser, the listing of all keys (option `-p`) and the rules for
+//! changes at run time.
 //!
 //! Values come from these sources, and later ones override earlier ones: the declared default, the properties file of
 //! `-c`, the environment (`MINIMQ_` and the key in upper case, with `_` for other characters: `MINIMQ_LISTENPORT`,

@@ -76,7 +76,7 @@ fn expand_one(
 }
 
 /// Whether a path in the list contains `~` or `$`, and exists on disk under that literal name. Releases up to 0.1.1 did
-/// not expand paths, and may have put a store there.
+/// not expand paths, so they may have created a store in a folder named `~`, for example.
 pub(super) fn exists_as_written(list: &str) -> bool {
     let paths = list.split(',').map(str::trim);
     paths
@@ -84,14 +84,15 @@ pub(super) fn exists_as_written(list: &str) -> bool {
         .any(|path| Path::new(path).exists())
 }
 
-/// Looks for the ACL file under RocketMQ's home folder, then beside the configuration file. `None` tells the server to
-/// use `DEFAULT_ACL_FILE` in the working directory. That default is used if it has entries, or if the search finds
-/// nothing.
+/// Chooses the ACL file. `DEFAULT_ACL_FILE` in the working directory wins if it has any entries. Otherwise the file is
+/// sought under RocketMQ's home folder, then beside the configuration file.
+///
+/// Returns `None` if the default wins or nothing is found. The server then uses the default.
 pub(super) fn find_acl_file(
     rocketmq_home: Option<String>,
     config_file: Option<&Path>,
 ) -> Option<PathBuf> {
-    // Look for a YAML list item. The file's existence proves nothing, because a server creates an empty file at
+    // An entry is a YAML list item. The file's existence proves nothing, because a server creates an empty file at
     // startup.
     let is_entry = |line: &[u8]| line.trim_ascii_start().starts_with(b"-");
     if std::fs::read(DEFAULT_ACL_FILE).is_ok_and(|text| {

@@ -1,11 +1,12 @@
-//! Decides which unknown configuration keys stop a server from starting.
+//! Decides which unknown or ignored configuration keys stop a server from starting.
 //!
-//! Most unknown keys only cause a warning. Two kinds are errors, because the operator would otherwise rely on a
+//! Most such keys only cause a warning. The following are errors, because the operator would otherwise rely on a
 //! guarantee that does not hold:
 //!
 //! - keys of RocketMQ 4.9.8 and 5.5 for durability, replication or security features that mini-MQ configures
 //!   differently or lacks;
-//! - misspellings of safety-critical keys.
+//! - misspellings of safety-critical keys;
+//! - other settings that look like requests for access control or TLS (module `security`).
 
 use super::security;
 use crate::similar::most_similar;
@@ -83,7 +84,7 @@ pub(super) fn rejection_reason(key: &str, value: &str) -> Option<String> {
             "{embedded_key} at the beginning of a line of its own"
         ));
     }
-    // A key whose name suggests access control or TLS is rejected, unless a more specific rule below decides first.
+    // This is the fallback: the rules below take precedence, because they are more specific.
     let security_reason = security::rejection_reason(key, value).map(str::to_owned);
     let value = value.replace(' ', "");
     if value.is_empty() {
@@ -105,8 +106,8 @@ pub(super) fn rejection_reason(key: &str, value: &str) -> Option<String> {
         let expected = harmless.first().unwrap_or(&"no value");
         return (!is_harmless).then(|| format!("{expected}: {advice}"));
     }
-    // Reject a near miss of a safety-critical key. A correctly spelt key gets here if it belongs to another kind of
-    // server, such as `brokerRole` in a name server's file; that is not a typo.
+    // Reject a misspelling of a safety-critical key. An exact match is skipped: such a key belongs to another kind of
+    // server, like `brokerRole` in a name server's file.
     most_similar(key, SAFETY_CRITICAL_KEYS.iter().copied())
         .filter(|intended| *intended != key && intended.len().abs_diff(key.len()) <= 1)
         .map(|intended| format!("the key to be spelt {intended}"))

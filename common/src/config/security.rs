@@ -46,7 +46,8 @@ const AFFIXES: &[&str] = &[
     "certpath",
     "keypath",
 ];
-/// A key with one of these words in its name requests security when its value is false, as in `allowAnonymous=false`.
+/// A key with one of these words in its name requests security when its value is false, as in `allowAnonymous=false` or
+/// `tls.test.mode.enable=false`.
 const NEGATIONS: &[&str] = &[
     "test",
     "disable",

@@ -136,8 +136,8 @@ impl Sources {
         problems
     }
 
-    /// Warns of environment variables whose name nearly matches a key. The match must be closer than for keys in files,
-    /// because a variable may be meant for another server or program.
+    /// Warns of environment variables whose name is at most one typo away from a key's. A name that differs more may be
+    /// meant for another server or program.
     fn misspelt_variables<T: Section>(&self) -> Vec<Warning> {
         let normalized = |name: &str| name.trim_start_matches(ENV_PREFIX).replace('_', "");
         let known = LazyCell::new(known_variables::<T>);
@@ -159,8 +159,8 @@ impl Sources {
         names.filter(is_misspelt).map(warning).collect()
     }
 
-    /// Warns of each `-D` option for Java, since mini-MQ ignores them all. Even `user.home` is ignored, because an
-    /// existing server would otherwise look for its store in another folder.
+    /// Warns of each `-D` option for Java, since mini-MQ ignores them all. That includes `user.home`: if a new release
+    /// obeyed it, an upgraded server would no longer find its store under `$HOME`.
     fn java_property_warnings(&self) -> Vec<Warning> {
         let mut warnings = Vec::new();
         for (variable, options) in &self.environment {
@@ -270,7 +270,7 @@ pub struct RawSetting {
 
 const ENV_PREFIX: &str = "MINIMQ_";
 /// The environment variables whose options RocketMQ's start scripts pass to Java. RocketMQ's users set the `tls.` keys
-/// there.
+/// there, where mini-MQ does not apply them.
 const JAVA_OPTIONS: [&str; 2] = ["JAVA_OPT", "JAVA_OPT_EXT"];
 /// Values that turn a feature on. An unknown `MINIMQ_` variable counts as a request for security only if it has one of
 /// these values. Otherwise it may belong to another program. For example, Kubernetes sets `MINIMQ_SERVICE_PORT_TLS` for

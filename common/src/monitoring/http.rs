@@ -105,6 +105,7 @@ fn prefix_of(problem: &Problem) -> &'static str {
     }
 }
 
+/// The answer to `/readyz`. A degraded server answers 200, but without the line `ok`.
 fn readiness(list: &ProblemList) -> Response {
     let mut text = String::new();
     if list.failures().next().is_none() {

@@ -28,15 +28,14 @@ pub use keys::{Exporter, Labels, MonitoringKeys};
 pub use series::{Family, Figure, Histogram, Quantile, Series, Total};
 pub use server::Served;
 
-/// A role's most severe health problem: the reason why it cannot do its job. It summarizes a `ProblemList`, which has
-/// all problems and warnings.
+/// A role's most severe health problem. It summarizes a `ProblemList`, and leaves out mere warnings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Trouble {
     /// A human-readable description.
     pub reason: String,
-    /// The role is only waiting for other servers. Such a role is still reported as ready, because an orchestrator may
-    /// start those servers only after this one is ready.
+    /// The role is degraded, for example because it is waiting for other servers. It is still reported as ready,
+    /// because an orchestrator may start those servers only after this one is ready.
     pub is_waiting: bool,
 }
 
@@ -90,13 +89,13 @@ pub fn security_warnings(access: Option<&AccessControl>, tls: &ClientTls) -> Vec
     list.problems
 }
 
-/// A role whose health and metrics are served. While a role is starting, a stand-in may implement this trait until
-/// `Monitoring::show` replaces it.
+/// A role whose health and metrics are served.
 ///
-/// `ready`, `trouble` and `problems` describe the same health in rising detail. By default, `trouble` is derived from
-/// `ready`, and `problems` from `trouble`. So a role that can fail in only one way implements just `ready`. Any other
-/// role implements `problems`, and derives `trouble` and `ready` from it with `Trouble::worst_of` and
-/// `Trouble::readiness`.
+/// `ready`, `trouble` and `problems` describe the same health in rising detail. A role that can fail in only one way
+/// implements just `ready`, on which the defaults of the other two build.
+///
+/// Any other role implements all three: `problems` does the checks, `trouble` calls `Trouble::worst_of`, and `ready`
+/// calls `Trouble::readiness`.
 pub trait Monitored: Send + Sync + 'static {
     /// Whether the role is ready for requests.
     ///
@@ -193,8 +192,7 @@ impl std::fmt::Debug for MonitoringState {
 }
 
 impl Monitoring {
-    /// Starts the HTTP server if the configuration says so, with the TLS settings of the role. Must be called inside a
-    /// tokio runtime.
+    /// Starts the HTTP server if the configuration says so, with the TLS settings of the role.
     ///
     /// # Errors
     /// The address is in use or does not belong to this machine, or the certificate cannot be used.
@@ -263,7 +261,8 @@ impl Monitoring {
         self.address
     }
 
-    /// Replaces the monitored role.
+    /// Replaces the monitored role. A broker reports only the progress of its startup at first, and calls this when it
+    /// has started.
     pub fn show(&self, monitored: Arc<dyn Monitored>) {
         *self.shared.monitored.write() = monitored;
     }

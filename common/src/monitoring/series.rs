@@ -104,7 +104,7 @@ impl Figure for Histogram {
     }
 }
 
-/// The series of one metric.
+/// The writer for the series of one metric.
 pub struct Family<'s, F> {
     name: &'s str,
     encoder: MetricEncoder<'s>,

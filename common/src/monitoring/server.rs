@@ -69,7 +69,7 @@ impl Monitoring {
     /// take. `node` identifies this server in the metrics. Returns `None` if the configuration disables the endpoint.
     ///
     /// # Errors
-    /// As [`Monitoring::start`].
+    /// As [`Monitoring::start_with`].
     pub fn of_server<S: Service, R: Monitored>(
         server: &Server<S>,
         role: &Arc<R>,
