@@ -84,8 +84,8 @@ fn check_startup(settings: &FiltersrvConfig) -> Result<(), String> {
 
 fn load_config(arguments: &Arguments) -> Result<Config<FiltersrvConfig>, String> {
     let mut sources = arguments.options.sources()?;
-    // The name server list is only displayed. The filter server does not need it, because its broker registers it with
-    // the name servers.
+    // The name servers only appear in the printed configuration. The filter server does not need them, because its
+    // broker registers it there.
     let name_servers = arguments.options.namesrv_addr.clone();
     if let Some(list) = name_servers.or_else(names::from_environment) {
         sources.set_key("namesrvAddr", &list);

@@ -148,8 +148,8 @@ fn run_job(engine: &Engine, compilations: &Mutex<Compilations>, job: Job) {
     });
     let mut compilations = compilations.lock();
     compilations.in_flight.remove(&job.hash);
-    // Cache every success. An error may be temporary, so cache it only if no requester is left to receive it. The next
-    // request for the module then takes it out of the cache.
+    // An error may be temporary, so cache it only if every requester has stopped waiting. The next request for the
+    // module then receives the error, and takes it out of the cache.
     if compiled.is_ok() || job.done.is_closed() {
         compilations.cache(job.hash, compiled.clone());
     }

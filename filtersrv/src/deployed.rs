@@ -32,8 +32,8 @@ const WRONG_PARAMETERS: &str = "it does not start with these parameters (-1 stan
 /// The longest wait for a compilation. The broker gives up after 12 s, which leaves 2 s for transferring a large module
 /// on a busy machine.
 const MAX_COMPILE_WAIT: Duration = Duration::from_secs(10);
-/// `LOAD_FILTER` waits this many times as long for the compiler as a consumer's upload does (`filterCompileWait`),
-/// because the `mqadmin` of earlier releases does not try again after a timeout.
+/// `LOAD_FILTER` waits this many times as long for the compiler as a consumer's upload does (`filterCompileWait`).
+/// Consumers repeat an upload that has timed out, but the `mqadmin` of earlier releases does not repeat a deployment.
 const DEPLOY_WAIT_FACTOR: u32 = 3;
 
 #[derive(Default)]
@@ -71,7 +71,7 @@ fn error_text(error: impl ToString) -> String {
 
 async fn load(state: &State, command: &Command) -> Result<Command, String> {
     let header: LoadFilterRequest<'_> = command.header().map_err(error_text)?;
-    // Without an attachment, the module is only compiled.
+    // The body is the module. Without an attachment, it is compiled to validate it, but not started.
     let attachment = header
         .attachment
         .map(|json| FilterAttachment::from_json(json.as_bytes()));
@@ -140,7 +140,8 @@ async fn evaluate(state: &State, command: &Command) -> Result<Command, String> {
         // This code makes the broker load the filter again.
         return Ok(Command::response_to(command, response::QUERY_NOT_FOUND));
     };
-    // A dry run uses a copy of the filter, so that it changes neither the real filter's statistics nor its backoff.
+    // In a dry run, a tool asks what the filter would do with a message. Use a copy, so that the real filter's
+    // statistics and backoff do not change.
     if command.ext.contains(DRY_RUN) {
         filter = Arc::new(filter.clone_for_test_run());
     }
@@ -158,16 +159,16 @@ async fn evaluate(state: &State, command: &Command) -> Result<Command, String> {
         .batches
         .run(&filter, command.body.clone(), max_kept)
         .await?;
-    // If the filter ran (`has_started`) and failed on a message, report the failure along with the verdicts so far. The
-    // broker then applies the attachment's error policy to that message.
+    // If the filter failed on a message, report that along with the verdicts so far. The broker then applies the
+    // attachment's error policy to that message.
     let failure = match batch.end {
         BatchEnd::Failed {
             reason,
             has_started: true,
             ..
         } => Some(reason),
-        // The filter has seen no message at all. Fail the whole request: if the failure were blamed on a message, the
-        // error policy could deliver that message unfiltered.
+        // The filter could not start, or the first record is damaged. Fail the whole request: if the failure were
+        // blamed on a message, the error policy could deliver that message unfiltered.
         BatchEnd::Failed { reason, .. } | BatchEnd::Damaged { reason, .. }
             if batch.verdicts.is_empty() =>
         {

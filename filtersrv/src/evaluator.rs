@@ -11,7 +11,7 @@ use minimq_protocol::internal::sql::{
 use minimq_protocol::message::MessageView;
 use minimq_protocol::sys_flag::message::is_compressed;
 
-/// An expression that reads bodies runs inline, on the async task, only for records up to this size. Larger records are
+/// An expression that reads bodies runs inline, on the async task, only for messages up to this size. Larger ones are
 /// left to the thread pool.
 const MAX_INLINE_RECORD_BYTES: usize = 16 << 10;
 

@@ -11,8 +11,8 @@ use minimq_filter_engine::{Filter, FilterHash};
 
 use crate::active_filter::{ActiveFilter, FilterKey};
 
-/// Consumers upload their filter every 30 s. A filter that nobody has uploaded for this long is outdated, and no longer
-/// counts as a disagreement within its group.
+/// Consumers upload their filter every 30 s. The members of a group *disagree* if they have uploaded different filters
+/// within this time.
 const RECENT_UPLOAD_WINDOW: Duration = Duration::from_secs(60);
 /// A filter's instance is dropped when it is unused for this long. The compiled filter stays.
 const INSTANCE_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -41,6 +41,7 @@ pub(crate) struct FilterRegistry {
     entries: HashMap<FilterKey, GroupFilters>,
     /// The filters that each connection has uploaded.
     connections: HashMap<u64, HashMap<FilterKey, Arc<ActiveFilter>>>,
+    /// The maximum number of filters, over all groups.
     limit: usize,
 }
 
@@ -80,9 +81,8 @@ impl FilterRegistry {
         }
     }
 
-    /// Handles an upload that needs no compiling: a filter that is already in use is only refreshed. An upload with the
-    /// checksum 0 is ignored if the connection already has a filter, as in RocketMQ. Returns `false` if the upload must
-    /// be compiled and installed.
+    /// Refreshes the uploaded filter if it is already in use. Returns `false` if the upload must be compiled and
+    /// installed.
     pub(crate) fn refresh_if_known(&mut self, info: &UploadInfo, now: Instant) -> bool {
         let Some(entry) = self.entries.get_mut(&info.key) else {
             return false;
@@ -91,15 +91,16 @@ impl FilterRegistry {
             upload.filter.hash() == info.hash && upload.filter.class_name == info.class_name
         };
         let Some(at) = entry.uploads.iter().position(same) else {
-            // The module is new. Ignore it only if it has no checksum and the uploader's pulls already get some filter.
-            let has_filter = !entry.uploads.is_empty();
+            // The module is new. As in RocketMQ, an upload without a checksum is ignored if the uploader's pulls
+            // already get some filter.
+            let group_has_filter = !entry.uploads.is_empty();
             let is_served = |connection| {
                 matches!(
                     self.choose(connection, &info.key, now),
                     FilterChoice::Filter(_)
                 )
             };
-            return info.crc == 0 && info.connection.map_or(has_filter, is_served);
+            return info.crc == 0 && info.connection.map_or(group_has_filter, is_served);
         };
         let mut upload = entry.uploads.remove(at);
         upload.uploaded_at = now;
@@ -161,7 +162,7 @@ impl FilterRegistry {
         filter: &Arc<Filter>,
         now: Instant,
     ) -> Result<(), RegistryFull> {
-        // Take the old filters out unless the module is unchanged, and restore them if installing fails.
+        // Remove the old filters first, so that they do not count towards the limit.
         let mut old = Vec::new();
         if let Some(entry) = self.entries.get_mut(&info.key)
             && !entry

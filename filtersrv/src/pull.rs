@@ -75,8 +75,7 @@ impl Answer {
     }
 }
 
-/// The progress of a pull: its first offset, the next offset to read, and the queue's bounds as the broker last
-/// reported them.
+/// The offsets of a pull: its first, the next to read, and the queue's bounds as the broker last reported them.
 #[derive(Debug)]
 struct PullProgress {
     begin: i64,
@@ -120,8 +119,7 @@ impl PullProgress {
     }
 }
 
-/// Starts a task that serves the pull. The task ends without an answer if `disconnected` is cancelled, which means that
-/// the connection has closed.
+/// Starts a task that serves the pull. If the connection closes, the task ends without an answer.
 pub(crate) fn pull(
     state: &Arc<State>,
     disconnected: &CancellationToken,
@@ -159,7 +157,8 @@ pub(crate) fn pull(
     });
 }
 
-/// Truncates an answer before the first retry or dead letter whose original topic the consumer may not read.
+/// Retried messages and dead letters come from other topics. Truncates the answer before the first message whose
+/// original topic the consumer may not read.
 fn truncate_to_permitted(rights: &Rights, topic: &str, mut answer: Answer) -> Answer {
     if !rights.checks_each_message_of(topic) {
         return answer;
@@ -222,8 +221,8 @@ fn parse(command: &Command, connection_id: u64, rights: &Rights) -> Result<Pull,
 }
 
 fn respond(responder: Responder, mut answer: Answer, permit: PullPermit) {
-    // Hold the permit until the answer's memory is freed. All records are slices of one buffer, which is freed when the
-    // last of them is written, so attaching the permit to one record is enough.
+    // The records are slices of one buffer, whose bytes must stay counted while they wait to be sent. Attach the permit
+    // to the largest slice, because short ones are copied and dropped at once.
     if let Some(largest) = answer.records.iter_mut().max_by_key(|part| part.len()) {
         *largest = permit.release_when_sent(std::mem::take(largest));
     }
@@ -236,14 +235,14 @@ fn respond(responder: Responder, mut answer: Answer, permit: PullPermit) {
 }
 
 async fn serve(state: &State, pull: Pull, mut permit: PullPermit) -> (Answer, PullPermit) {
-    let answer = match ready_filter(state, &pull).await {
+    let answer = match filter_if_ready(state, &pull).await {
         Ok(filter) => pull_until_match(state, &pull, &filter, &mut permit).await,
         Err(answer) => answer,
     };
     (answer, permit)
 }
 
-async fn ready_filter(state: &State, pull: &Pull) -> Result<Arc<ActiveFilter>, Answer> {
+async fn filter_if_ready(state: &State, pull: &Pull) -> Result<Arc<ActiveFilter>, Answer> {
     if state.stop.is_cancelled() {
         return Err(Answer::error(
             "the filter server is stopping; pull from another one".to_owned(),
@@ -275,7 +274,7 @@ async fn needs_own_filter(state: &State, pull: &Pull) -> bool {
     if pull.commit_offset.is_some() {
         return false;
     }
-    // A connection's own filter is used whether or not the group broadcasts, so the broker need not be asked.
+    // If the connection has uploaded a filter, either result leads to that filter, so the broker need not be asked.
     let has_uploaded = !state
         .registry
         .lock()
@@ -283,8 +282,8 @@ async fn needs_own_filter(state: &State, pull: &Pull) -> bool {
     has_uploaded || may_broadcast(state, &pull.key.group).await
 }
 
-/// Asks the broker whether the group broadcasts. After an error, assumes that it does. RocketMQ's consumers never
-/// report their mode to this server, but they report it to the broker before each filter upload.
+/// Asks the broker whether the group broadcasts. After an error, assumes that it does. RocketMQ's consumers report
+/// their mode only to the broker. They do so before each filter upload, so the broker knows it in time.
 async fn may_broadcast(state: &State, group: &str) -> bool {
     let header = GetConsumerConnectionListRequest {
         consumer_group: group,

@@ -183,8 +183,7 @@ impl Registration {
         }
     }
 
-    /// Pulls from a test topic that every broker has, and logs an error if the account has no permission to
-    /// subscribe.
+    /// Pulls from a test topic that every broker has, and logs an error if this server's account may not subscribe.
     async fn log_if_subscribe_denied(&self, connection: &Connection) {
         let header = PullMessageRequest {
             consumer_group: "FILTERSRV_CONSUMER",

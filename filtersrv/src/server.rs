@@ -133,8 +133,8 @@ impl FilterServer {
             limits: settings.limits(),
             tls: settings.tls(),
         };
-        // The port may be chosen by the kernel, so the address for consumers is only known now.
         let server = Server::bind(server, Arc::new(Handler(state.clone())))?;
+        // The kernel may have chosen the port, so the address for consumers is only known now.
         let port = server.local_addrs().first().map_or(0, SocketAddr::port);
         state.registration.set_address(settings.advertised(port));
         let node = Node {
@@ -169,13 +169,13 @@ impl FilterServer {
 }
 
 impl State {
-    /// Lets clients in this process dial the listening socket instead of the advertised address, which may work only
-    /// from outside. This lasts until the returned value is dropped.
+    /// The advertised address may work only from outside, as behind NAT. So other roles that run in this process dial
+    /// the listening socket instead, until the returned value is dropped.
     fn register_local_redirect(&self, listening: SocketAddr) -> Arc<LocalServer> {
         let advertised = self.registration.address().to_owned();
         let ip = advertised.parse::<SocketAddr>().ok().map(|addr| addr.ip());
-        // Access rules may grant extra rights to connections from loopback. The clients in this process should not get
-        // those rights, so with access control they connect to the advertised IP, if they can.
+        // Those roles would normally connect through loopback, to which access rules may grant extra rights. So with
+        // access control they use the advertised IP, provided that this machine has it.
         let acl_ip = ip.filter(|_| self.access.is_some());
         LocalServer::register(listening, acl_ip, move |address| address == advertised)
     }

@@ -133,9 +133,8 @@ async fn process_upload(state: &State, upload: Upload, responder: Responder) {
     };
     let is_already_installed = {
         let mut registry = state.registry.lock();
-        // Skip a closed connection. The registry drops a connection's uploads when the connection closes, so one that
-        // is recorded after that would never be dropped. There is no race: a connection is marked as closed before that
-        // cleanup takes this lock.
+        // Never record a closed connection in the registry, because its cleanup may have run already. Checking under
+        // the lock is enough: a connection is marked as closed before its cleanup takes the lock.
         !upload.connection.is_closed() && registry.refresh_if_known(&info, Instant::now())
     };
     if is_already_installed {
@@ -199,6 +198,7 @@ async fn install_when_compiled(
     let mut registry = state.registry.lock();
     let installed = match &compiled {
         Ok(filter) => {
+            // As in `process_upload`, a closed connection must not be recorded.
             if upload.connection.is_closed() {
                 info.connection = None;
             }

@@ -1,6 +1,6 @@
 //! Resolves a command line to a command. A flat name may be typed as two words, and then looks like a noun and a verb.
 //! The rest of the line decides which is meant: `topic create Orders` is the verb, while `topic create -t Orders` is
-//! the flat command `updateTopic`.
+//! the flat `createTopic`, an alias of `updateTopic`.
 
 use std::io::IsTerminal;
 
@@ -43,6 +43,7 @@ pub(crate) struct Invocation<'w> {
     pub(crate) spec: &'static CommandSpec,
     /// The command's name in help and errors: the noun and the verb, if those were typed.
     pub(crate) name: String,
+    /// The words after the command's name.
     pub(crate) words: &'w [String],
 }
 
@@ -116,6 +117,7 @@ pub(crate) fn resolve(line: &[String]) -> Option<Invocation<'_>> {
         let is_wrong_verb = Noun::named(first).is_some() && !second.starts_with('-');
         return flat.filter(|flat| !is_wrong_verb || flat.words == words);
     };
+    // There is nothing to decide if there is no flat reading, or if both readings are the same.
     let Some(flat) = flat.filter(|flat| flat.spec.name != verb.spec.name || flat.words != words)
     else {
         return Some(verb);
@@ -124,20 +126,20 @@ pub(crate) fn resolve(line: &[String]) -> Option<Invocation<'_>> {
     if flat.check_syntax().is_ok() {
         return Some(flat);
     }
-    // The verb wins if it accepts the line. If it rejects the line too, the winner only decides which error the user
-    // sees. The verb then wins if a name follows it, as in `topic create Orders`. It also wins if it was typed by its
-    // exact name, unless its error is an unknown argument.
+    // If the verb rejects the line too, the choice only decides whose error the user sees. A positional argument, as in
+    // `topic create Orders`, points to the verb. So does the verb's exact spelling, unless the verb lacks an option
+    // that was typed.
     let is_exact = verb
         .spec
         .name
         .eq_ignore_ascii_case(&format!("{first} {second}"));
-    let begins_with_name = words.first().is_some_and(|word| !word.starts_with('-'));
+    let begins_with_positional = words.first().is_some_and(|word| !word.starts_with('-'));
     let prefers_verb = match verb.check_syntax() {
         Ok(()) => true,
         Err(Failure::Syntax(error)) if error.kind() == ErrorKind::UnknownArgument => {
-            begins_with_name
+            begins_with_positional
         }
-        Err(_) => begins_with_name || is_exact,
+        Err(_) => begins_with_positional || is_exact,
     };
     Some(if prefers_verb { verb } else { flat })
 }

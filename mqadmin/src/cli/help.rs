@@ -25,8 +25,8 @@ enum Suggestion {
     Command(&'static str),
 }
 
-/// Each suggestion, with the typed words that trigger it. A word in `SYNONYMS` runs its command. These words are
-/// ambiguous, so they only produce a suggestion.
+/// Each suggestion, with the typed words that trigger it. Unlike those in `SYNONYMS`, these words are too ambiguous to
+/// run a command.
 const RELATED: &[(Suggestion, &[&str])] = &[
     (
         Suggestion::Verb("list"),
@@ -187,7 +187,7 @@ pub(crate) fn unknown_command_lines(words: &[String]) -> Vec<String> {
         lines.extend(noun_help(noun).lines().map(str::to_owned));
         return lines;
     }
-    let misspelt = || {
+    let first_as_misspelt_noun = || {
         let noun = Noun::named(closest_spelling(
             name,
             NOUNS.iter().flat_map(Noun::names).collect(),
@@ -195,15 +195,15 @@ pub(crate) fn unknown_command_lines(words: &[String]) -> Vec<String> {
         let with_verb = word.as_ref().and_then(|word| suggest_verb(noun, word));
         Some(with_verb.unwrap_or_else(|| noun.name.to_owned()))
     };
-    let by_verb = || {
+    let second_as_verb = || {
         word.as_ref()
             .filter(|word| count_nouns_with(word) == 1)
             .and_then(|word| first_command_with_verb(word))
     };
-    let related = || NOUNS.iter().find_map(|noun| suggest_verb(noun, name));
+    let first_as_inexact_verb = || NOUNS.iter().find_map(|noun| suggest_verb(noun, name));
     let suggestion = first_command_with_verb(name)
-        .or_else(misspelt)
-        .or_else(by_verb)
+        .or_else(first_as_misspelt_noun)
+        .or_else(second_as_verb)
         .or_else(|| {
             similar_flat_command(name).map(|flat| {
                 if is_flat(name) {
@@ -213,7 +213,7 @@ pub(crate) fn unknown_command_lines(words: &[String]) -> Vec<String> {
                 }
             })
         })
-        .or_else(related);
+        .or_else(first_as_inexact_verb);
     vec![
         no_such_command(name) + &did_you_mean(suggestion),
         "  try: mqadmin --help".to_owned(),
@@ -229,7 +229,7 @@ fn no_such_command(typed: &str) -> String {
     }
 }
 
-/// Replaces the parser's tips for an unknown option, if `OPTION_TIPS` has that option.
+/// Replaces clap's tips for an unknown option, if `OPTION_TIPS` has that option.
 pub(crate) fn with_tip(command: &str, mut failure: Failure) -> Failure {
     if let Failure::Syntax(error) = &mut failure
         && error.kind() == ErrorKind::UnknownArgument

@@ -48,18 +48,18 @@ fn main(arguments: &[String]) -> u8 {
         ["help", "options"] => print_and_succeed(&help::common_options()),
         ["help", ..] => help_for(&arguments[1..]),
         _ => {
-            let (leading, line) = arguments.split_at(count_leading_options(&words));
+            let (leading, line) = arguments.split_at(words_in_leading_options(&words));
             run_command(line, leading)
         }
     }
 }
 
-fn count_leading_options(words: &[&str]) -> usize {
+fn words_in_leading_options(words: &[&str]) -> usize {
     let selects_name_servers =
         |option: &str| ["-n", "--namesrvAddr", "--context"].contains(&option);
     let mut rest = words;
     loop {
-        // Skip an option only if a word follows it, because the last word must remain as the command's name.
+        // An option counts only if a word follows it, because the last word must remain as the command's name.
         rest = match rest {
             [option, _, _, ..] if selects_name_servers(option) => &rest[2..],
             ["--json", _, ..] => &rest[1..],
@@ -143,7 +143,7 @@ fn confirm_and_run(call: &Invocation<'_>, leading: &[String], is_rocketmq_style:
         if !is_rocketmq_style {
             precheck_report = precheck(call, &line, &matches)?;
         }
-        // The item to delete does not exist, so there is nothing to confirm or run.
+        // A command that would delete something absent succeeds, with nothing to confirm or run.
         if precheck_report.has_found_nothing() {
             print(&precheck_report.to_string_in(form, false))?;
             return Ok(precheck_report);
@@ -247,9 +247,10 @@ fn execute(
         let mut matches = matches.clone();
         if matches!(call.spec.run.mode(), Mode::Online | Mode::Endless(_)) {
             let clusters = cx.discover().await;
+            // If the broker was given by its node's name, parse the line again with its address in that place.
             if let Some(clusters) = &clusters
-                && let Ok(Some(name)) = matches.try_get_one::<String>(BROKER_ARGUMENT)
-                && let Some(addr) = broker_of_named_node(&cx, clusters, name).await
+                && let Ok(Some(typed)) = matches.try_get_one::<String>(BROKER_ARGUMENT)
+                && let Some(addr) = broker_of_named_node(&cx, clusters, typed).await
             {
                 let as_address = move |_: &str| Ok::<_, Infallible>(addr.clone());
                 matches = parse(call.parser().mut_args(|arg| match arg.get_id() == BROKER_ARGUMENT {
@@ -257,8 +258,8 @@ fn execute(
                     false => arg,
                 }), line)?;
             }
-            // Keep the cluster list for the command's first lookup, unless it could go stale while the command waits
-            // for a confirmation or runs without end.
+            // Keep the name servers' answer for the command's first lookup, unless it could go stale while the command
+            // waits for a confirmation or runs without end.
             if call.spec.confirmation.is_none() && matches!(call.spec.run.mode(), Mode::Online) {
                 cx.prefetched_clusters.replace(clusters);
             }
