@@ -171,9 +171,9 @@ impl ClientBuilder {
         self
     }
 
-    /// How long a connection may receive nothing: 25 s by default. If a request times out after such a silence, the
-    /// connection is replaced. After a shorter silence, only the request fails. Choose a time longer than the longest
-    /// pause of a broker. At most 18 hours.
+    /// How long a server may stay silent: 25 s by default. A connection is replaced if a request has timed out on it,
+    /// and it has received nothing for this long. After a shorter silence, only the request fails. Choose a time longer
+    /// than the longest pause of a broker. At most 18 hours.
     pub fn max_silence(mut self, time: Duration) -> Self {
         self.max_silence = time;
         self
@@ -408,7 +408,7 @@ impl Client {
         &self.core.client_id
     }
 
-    /// The present name servers.
+    /// The current name servers.
     pub fn name_servers(&self) -> Vec<String> {
         let list = self.core.name_servers.list();
         list.iter().map(ToString::to_string).collect()
@@ -419,7 +419,7 @@ impl Client {
         self.core.name_servers.replace(addrs);
     }
 
-    /// The present queues of a topic, from a name server.
+    /// The current queues of a topic, from a name server.
     pub async fn route(&self, topic: &str) -> Result<crate::route::Route> {
         self.core.fetch_route(&self.core.add_namespace(topic)).await
     }

@@ -34,10 +34,10 @@ fn convert_and_record_error<O>(messages: &[Delivery], output: impl Into<O>) -> (
     messages.iter().for_each(|message| message.explain(&text));
     // A decode error caused the failure if the handler's error quotes it or wraps it.
     let mut undecodable = Vec::new();
-    for (index, is_returned, reason) in decode_errors {
+    for (index, is_inside_output, reason) in decode_errors {
         if text.contains(&*reason) {
             undecodable.push(index);
-        } else if is_returned {
+        } else if is_inside_output {
             messages[index].explain(format_args!("{text}: {reason}"));
             undecodable.push(index);
         }

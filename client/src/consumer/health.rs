@@ -1,4 +1,5 @@
-//! Combines the reports of a consumer's indicators into the consumer's state, event stream and log warnings.
+//! Derives a consumer's state, event stream and log warnings from the health of its parts: its topics, queues and
+//! brokers. Each part reports through a `HealthIndicator`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,9 +16,9 @@ use super::status::{
 };
 use crate::error::{Error, Result};
 
-/// A message that the application has not finished within this time is reported as stalled.
+/// A message counts as stalled if the application has not finished it within this time.
 pub(super) const STALLED_AFTER: Duration = Duration::from_secs(60);
-/// A message is also reported as stalled if it has failed this many times, and blocks later messages.
+/// A message also counts as stalled if it has failed this many times, and blocks later messages.
 pub(super) const STALLED_AFTER_FAILURES: i32 = 3;
 const MAX_UNREAD_EVENTS: usize = 256;
 
@@ -37,8 +38,8 @@ struct HealthState {
     /// Working parts through which messages of the subscribed topics arrive.
     delivering: BTreeSet<IndicatorId>,
     failing: BTreeMap<IndicatorId, FailingPart>,
-    /// The first lost commit that `check_commits` has not returned yet. A commit or acknowledgement is *lost* if the
-    /// consumer has given up storing it.
+    /// A commit or acknowledgement is *lost* if the consumer has given up storing it. This is the first such loss that
+    /// `check_commits` has not returned yet.
     lost_commit: Option<Error>,
     /// `None` until the application subscribes to events, and after the consumer has stopped.
     events: Option<broadcast::Sender<ConsumerEvent>>,
@@ -54,8 +55,8 @@ struct FailingPart {
 enum ProblemScope {
     /// Only this consumer is affected.
     Member,
-    /// The whole group misses messages. Such a problem makes a consumer `Degraded`, never `Failing`. Otherwise no new
-    /// consumer would become ready, and a rolling deployment could not replace the old ones.
+    /// The whole group misses messages. This makes a consumer only `Degraded`. Every member has the problem, so if it
+    /// made them `Failing`, no new member would become ready, and a rolling deployment would be stuck.
     Group,
 }
 

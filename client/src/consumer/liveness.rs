@@ -1,17 +1,17 @@
 //! Distinguishes a hung server from one that has no messages, since both leave a consumer's long poll unanswered. A
-//! server that sends nothing gets a small probe request each second. If the probe fails too, the server counts as
-//! unresponsive, and its long polls move to another server if possible.
+//! server that sends nothing gets a small probe request each second. If a probe fails, the server counts as
+//! unresponsive.
 //!
 //! Two kinds of loops work together:
 //!
 //! * Each server has one *probe task* (`keep_probing`), which publishes whether the server is unresponsive.
 //! * Each waiting long poll has a *watcher* (`watch`), which follows those results. If the server is unresponsive, the
 //!   watcher abandons the poll in favour of another server. If no other server can take over, it reports the error to
-//!   the poll's indicator.
+//!   the health indicator of the queue or broker that is being polled.
 //!
-//! The watcher also reports good health. On an idle topic, the server answers a poll only when its hold time is over,
-//! and until then the indicator would keep showing an old problem. So the watcher sends a probe of its own. If the
-//! server answers the probe and has not refused the poll, it must be holding the poll.
+//! The watcher also reports good health. On an idle topic, the server holds a poll unanswered for a long time, during
+//! which the indicator would keep showing the failure of an earlier poll. So the watcher sends a probe of its own. If
+//! the server answers the probe and has not refused the poll, it must be holding the poll.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -43,8 +43,7 @@ pub(super) const LONG_POLL_MARGIN: Duration = Duration::from_secs(10);
 pub(super) struct LongPoll<'a> {
     pub(super) addr: &'a str,
     pub(super) topic: &'a str,
-    /// The poll's hold time. If it is zero, a successful probe does not count as proof that the server has accepted the
-    /// poll.
+    /// How long the server may hold the poll unanswered.
     pub(super) hold: Duration,
     pub(super) indicator: &'a HealthIndicator,
 }
@@ -99,8 +98,8 @@ impl LivenessMonitor {
 
     async fn watch(self: &Arc<Self>, poll: LongPoll<'_>, has_alternative: impl Fn() -> bool) {
         let mut probe_error = self.subscribe(poll);
-        // A poll without a hold time is answered at once, so its own answer decides its health. A probe must not
-        // decide, because the poll's refusal may arrive after the probe's answer.
+        // A poll without a hold time is answered at once, and that answer sets the indicator. A probe must not set it,
+        // because the poll's refusal may arrive after the probe's answer.
         let mut probe_may_mark_healthy = !poll.hold.is_zero();
         loop {
             let error = probe_error.borrow_and_update().clone();

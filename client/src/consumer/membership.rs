@@ -1,4 +1,4 @@
-//! The state that all tasks of one consumer share, in both modes.
+//! The state that all tasks of one consumer share, in pull mode and in receive mode.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -61,8 +61,8 @@ impl SubscribedTopic {
         self.name().starts_with(name::RETRY_PREFIX)
     }
 
-    /// Notes which broker sets are in the route, and reports those that have left it. Skips the retry topic: every
-    /// broker that knows the group has that topic, even if it holds no messages for the group.
+    /// Notes which broker sets are in the route, and reports those that have left it. Skips the retry topic, whose
+    /// route includes every broker that knows the group, even one without messages for the group.
     pub(super) fn record_route(&self, route: &Route, health: &Arc<Health>) {
         if !self.is_retry_topic() {
             self.broker_sets.record_route(self.name(), route, health);

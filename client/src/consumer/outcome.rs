@@ -27,7 +27,7 @@ pub enum Outcome {
     Done,
     /// Deliver it again. The delay grows each time.
     Retry,
-    /// Deliver it again after the broker's delay for this delay level. For any other delay, see
+    /// Deliver it again after the time that the broker has for this delay level. For any other delay, see
     /// [`Outcome::retry_after`].
     RetryAtLevel(i32),
     /// Put it into the dead-letter topic at once.
@@ -35,8 +35,8 @@ pub enum Outcome {
 }
 
 /// A new `Outcome` variant would break exhaustive matches, so a custom delay is encoded as
-/// `RetryAtLevel(i32::MIN + code)`. A code below this constant is the delay in milliseconds; a higher code is this
-/// constant plus the delay in seconds.
+/// `RetryAtLevel(i32::MIN + code)`. For a short delay, `code` is the number of milliseconds, and is below this
+/// constant. For a longer one, `code` is this constant plus the number of seconds.
 const SECONDS_CODE_BASE: u128 = 1 << 29;
 
 impl Outcome {

@@ -92,8 +92,9 @@ impl std::fmt::Debug for PullConsumerBuilder {
 /// A consumer that the application polls. Cheap to clone. When the last clone is dropped, it ends as after
 /// [`stop`](Self::stop).
 ///
-/// Give each worker a clone, and let it keep that clone. A clone that polls marks only its own messages as consumed. If
-/// a clone is dropped before it has marked its messages, the other clones get those messages.
+/// Polled messages are committed only once they are marked as consumed, by default at the next poll. Each clone marks
+/// the messages that it has polled itself, so give each worker one clone for all its polls. If a clone is dropped
+/// before it has marked its messages, the other clones get those messages.
 #[derive(Clone)]
 #[must_use = "the consumer stops when its last clone is dropped"]
 pub struct PullConsumer {
@@ -151,9 +152,8 @@ impl PullConsumer {
         self.poller.poll(self.max_polled, timeout).await
     }
 
-    /// Marks all polled messages as consumed, and waits until the brokers have stored the offsets. A clone that polls
-    /// marks only its own messages. A clone that has never polled marks the messages of all clones, even if they are
-    /// still being processed.
+    /// Marks the messages that this clone has polled as consumed, and waits until the brokers have stored the offsets.
+    /// A clone that has never polled marks the messages of all clones instead, even if they are still being processed.
     ///
     /// # Errors
     /// Fails if an offset was not stored. The error is [`Error::CommitLost`] if the queue has gone to another member,
@@ -343,12 +343,13 @@ impl PullConsumer {
         self.handle.stats().await
     }
 
-    /// Commits consumed messages, and leaves the group. With automatic commit, the messages of the last poll count as
-    /// consumed. If several clones poll, only this clone's last poll counts.
+    /// Commits consumed messages, and leaves the group. With automatic commit, the messages of this clone's last poll
+    /// count as consumed. If this clone has never polled and only one other clone has, that clone's last poll counts.
     ///
     /// Call it only when the last poll is processed. Otherwise, as after a `select!`, call [`stop`](Self::stop).
     pub async fn shutdown(&self) {
         if self.auto_commit {
+            // Mark another clone's messages only if at most one clone has polled: one of several may still be working.
             self.poller.finish_own_or_others(1);
         }
         _ = self.stop().await;

@@ -1,11 +1,13 @@
-//! The queues assigned to a consumer. Each has its own task, so a hung broker delays only its own queues.
+//! The queues assigned to a consumer. Each has its own task, so a hung broker delays only its own queues. `mod.rs`
+//! defines the stages of a queue: assigned, acquired, revoked, draining and handed over.
 //!
 //! A consumer calls the methods in this order:
 //!
-//! 1. To start: `open`, `record_start_offsets`, and after its first heartbeat `commit_start_offsets` and `start`.
-//! 2. While it runs: `set_topic` after each rebalance, or `replace_all` if the application chooses the queues. A polled
-//!    consumer gets its messages through `take`.
-//! 3. To stop: `wait_until_drained`, and after it has left the group `wait_until_handed_over`.
+//! 1. To start, it calls `open` and `record_start_offsets`, sends its first heartbeat, and calls `commit_start_offsets`
+//!    and `start`.
+//! 2. While it runs, it calls `set_topic` after each rebalance, or `replace_all` if the application chooses the queues.
+//!    A `PullConsumer` gets its messages through `take`.
+//! 3. To stop, it calls `wait_until_drained`, leaves the group, and calls `wait_until_handed_over`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -103,11 +105,14 @@ impl Assignment {
         &self.runner.membership
     }
 
-    /// Records where the group starts in the topic's queues, so that every message sent after this call is delivered.
+    /// Notes in memory where to start if the group has no offset in a queue, such as at the queue's current end. Every
+    /// message sent after this call is then delivered.
     pub(in crate::consumer) async fn record_start_offsets(&self, topic: &str) {
         self.runner.start_offsets.record_fallbacks_once(topic).await;
     }
 
+    /// Commits the queue ends that `record_start_offsets` has noted, so that other members start there too.
+    ///
     /// Call this only after a heartbeat has registered the group. Otherwise, once the first queue has an offset, the
     /// broker would conclude that the group has read the topic before, and that the other queues were added since. The
     /// group would then read those queues from the beginning.
@@ -228,7 +233,7 @@ impl Assignment {
         self.table.lock().assigned.keys().cloned().collect()
     }
 
-    /// The acquired queues, except those that are revoked. `owned` also includes the revoked ones.
+    /// The acquired queues, except those that are revoked.
     pub(in crate::consumer) fn active(&self) -> Vec<Arc<AssignedQueue>> {
         let table = self.table.lock();
         table
@@ -239,6 +244,7 @@ impl Assignment {
             .collect()
     }
 
+    /// The acquired queues, including revoked ones.
     fn owned(&self) -> Vec<Arc<AssignedQueue>> {
         self.table
             .lock()
@@ -345,8 +351,8 @@ impl Assignment {
             .map(|queue| commit(&self.runner.store, queue, CommitKind::Confirmed));
         let mut results = join_all(commits).await;
         self.membership().health.check_commits()?;
-        // Leave out the commits that had nothing to send. Otherwise an error below would claim that a request may have
-        // reached a broker.
+        // Return the first error. If another commit may have reached a broker, `track` wraps the error to say so.
+        // Commits that had nothing to send must not count for that.
         results.retain(|result| !matches!(result, Ok(SideEffects::None)));
         let mut effects = SideEffects::from_results(&results);
         results

@@ -25,12 +25,13 @@ pub(super) async fn commit(
 ) -> Result<SideEffects> {
     let mut last = queue.last_commit.lock().await;
     let offset = queue.committable();
-    // An earlier one-way commit may have been lost, so it does not make a confirmed commit unnecessary.
+    // A one-way commit gets no answer and may have been lost, so it does not make a confirmed commit unnecessary.
     let is_up_to_date = last.offset == Some(offset)
         && match kind {
             CommitKind::Confirmed => last.is_confirmed,
             CommitKind::Oneway => last.at.elapsed() < RECOMMIT_INTERVAL,
         };
+    // During a seek, `offset` is still the position from before the seek.
     if is_up_to_date || last.is_final || matches!(queue.phase(), Phase::SeekingTo(_)) {
         return Ok(SideEffects::None);
     }
@@ -59,8 +60,8 @@ async fn check_ownership(queue: &AssignedQueue) -> Result<()> {
         Err(Error::BrokerNotFound { .. }) => return Ok(()),
         master => master?,
     };
-    // The master has lost messages that this consumer read, and has reused their offsets, so the offset to commit is
-    // wrong. `verify_continuity` has rewound the queue.
+    // `false` means that the master has lost messages that this consumer read, and has reused their offsets. The offset
+    // to commit is then wrong, and `verify_continuity` has rewound the queue.
     if !queue.verify_continuity(&master).await? {
         return Err(queue.not_owner_error());
     }
@@ -78,8 +79,8 @@ async fn check_ownership(queue: &AssignedQueue) -> Result<()> {
     }
 }
 
-/// A periodic commit is one-way. If the offset has not moved since the last commit, it is also committed once with
-/// confirmation. An idle consumer can then stop without another commit.
+/// A periodic commit is one-way. Once the offset has stopped moving, one confirmed commit follows, so that an idle
+/// consumer can stop without committing again.
 async fn periodic_commit(store: &OffsetStore, queue: &AssignedQueue) -> Result<()> {
     let is_idle = queue.last_commit.lock().await.offset == Some(queue.committable());
     commit(store, queue, CommitKind::Oneway).await?;
@@ -97,6 +98,7 @@ pub(super) async fn commit_periodically(store: &OffsetStore, queue: &AssignedQue
         sleep(membership.settings.commit_every).await;
         match periodic_commit(store, queue).await {
             Ok(()) => health_problem = None,
+            // The offset file of a broadcasting consumer cannot be written.
             Err(error @ Error::Io { .. }) => {
                 let part = ConsumerPart::Queue((*queue.queue).clone());
                 health_problem
@@ -111,7 +113,7 @@ pub(super) async fn commit_periodically(store: &OffsetStore, queue: &AssignedQue
     }
 }
 
-/// Forbids further commits of a closed queue. `result` is the result of the final commit. If that commit failed and no
+/// Forbids further commits of the queue. `result` is the result of the final commit. If that commit failed and no
 /// earlier one has stored the offset, a lost commit is reported.
 pub(super) async fn finalize_commits(queue: &AssignedQueue, result: Result<()>) {
     let mut last = queue.last_commit.lock().await;

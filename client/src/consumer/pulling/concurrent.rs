@@ -24,8 +24,8 @@ const LOCAL_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// One `take` from the queue's buffer gets the messages for at most this many handler calls.
 const MAX_CALLS_PER_TAKE: usize = 32;
-/// If a handler blocks its thread for longer than this, the following calls each get their own task, so that all
-/// threads are used. After `SPAWN_PERIOD`, `dispatch` runs one call itself, to measure the handler again.
+/// `dispatch` normally polls handler calls inline. If one blocks the thread for longer than this, each call in the next
+/// `SPAWN_PERIOD` gets its own task instead, so that all threads are used.
 const MAX_INLINE_TIME: Duration = Duration::from_micros(100);
 const SPAWN_PERIOD: Duration = Duration::from_millis(100);
 
@@ -110,8 +110,8 @@ impl FinishedMessages {
     }
 }
 
-/// The messages of a handler call that succeeded for all of them. If any message failed, `batch` is empty, because
-/// `settle` has dealt with each message.
+/// The result of one handler call. `batch` has its messages only if all were consumed. Otherwise it is empty, because
+/// `settle` has already dealt with each message.
 #[derive(Default)]
 struct ConsumedBatch {
     batch: Vec<Delivery>,
@@ -154,7 +154,7 @@ async fn settle(
 ) {
     let membership = &queue.membership;
     let offset = delivery.queue_offset();
-    // Every failed outcome has a delay level, so `None` means that the message was consumed.
+    // Only `Outcome::Done` has no level.
     let Some(level) = outcome.send_back_level() else {
         membership
             .stats

@@ -27,10 +27,11 @@ struct Checkpoint {
 
 #[derive(Clone, Copy, Default)]
 struct Checkpoints {
-    /// Just after the last pulled message. The time is from the broker's clock.
+    /// The offset after the last pulled message, and that message's store time by the broker's clock.
     pulled: Checkpoint,
-    /// Just after the messages that this consumer skipped, because they predate its start or a filter dropped them. The
-    /// time is from the client's clock; if that clock is slow, these messages may be read again.
+    /// The offset after the messages that this consumer skipped, because they predate its start or a filter dropped
+    /// them. Their store times are unknown, so the time is from the client's clock. If that clock is slow, they look
+    /// like new messages, and may be read again.
     skipped: Checkpoint,
 }
 
@@ -70,7 +71,7 @@ impl Continuity {
         };
     }
 
-    /// Records that the next pull begins at `offset`.
+    /// Records that the next pull begins at `offset`. Messages between the last pulled one and `offset` were skipped.
     pub(super) fn advance_to(&self, offset: i64) {
         let mut checkpoints = self.checkpoints.lock();
         if offset > checkpoints.skipped.offset.max(checkpoints.pulled.offset) {
@@ -120,8 +121,8 @@ impl Continuity {
     }
 
     /// For each checkpoint, searches for the first message stored after its time. If that message lies before the
-    /// checkpoint's offset, offsets were reused, and the message's offset is returned. If only `skipped` fails this
-    /// test, the result is never below the offset of `pulled`.
+    /// checkpoint's offset, offsets were reused, and the message's offset is returned. `pulled` is checked first. If it
+    /// is intact, the result is never below its offset.
     async fn find_divergence(
         &self,
         core: &Core,

@@ -36,10 +36,11 @@ const UNREACHABLE_BACKOFF: Duration = Duration::from_millis(250);
 const EARLY_PULL_BACKOFF: Duration = Duration::from_millis(50);
 /// After this many early pulls in a row, they are treated like other errors.
 const MAX_EARLY_PULLS: u32 = 10;
+/// Pause after `PullOutcome::TryAgain`.
 const RETRY_BACKOFF: Duration = Duration::from_millis(20);
 /// Pause before an unreadable message is pulled again. A changed filter may exclude it by then.
 const UNREADABLE_BACKOFF: Duration = Duration::from_secs(30);
-/// How often a full queue rechecks the budget, which other queues may have freed.
+/// How often a queue that waits for room rechecks the budget, which other queues may have freed.
 const BUDGET_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a pull keeps its budget reservation, so that a hung broker cannot starve the other queues.
 const RESERVATION_TIMEOUT: Duration = Duration::from_secs(1);
@@ -57,6 +58,7 @@ pub(super) struct Fetcher {
     shared: Arc<SharedFetchState>,
     slot: Arc<QueueSlot>,
     queue: Arc<AssignedQueue>,
+    /// Whether the consumer is a `PullConsumer`, which has no handler.
     is_polled: bool,
     /// The id of the broker that the last answer suggested pulling from.
     suggested_broker: i64,
@@ -123,8 +125,8 @@ impl Fetcher {
     }
 
     /// Whether the budget lets this queue buffer more, given that it already holds `held_bytes`. If there are other
-    /// queues, this one may grow only while it holds fewer bytes than are free. So a queue whose messages are not
-    /// consumed cannot take the whole budget.
+    /// queues, this one may grow only while it holds less than the unused part of the budget. So a queue whose messages
+    /// are not consumed cannot take the whole budget.
     fn may_grow_from(&self, held_bytes: usize) -> bool {
         let is_only_queue = self.shared.queue_count.load(Ordering::Relaxed) <= 1;
         self.queue.membership.budget.available() > if is_only_queue { 0 } else { held_bytes }
@@ -292,8 +294,8 @@ impl Fetcher {
         (count, result.err())
     }
 
-    /// Makes a message that cannot be decompressed a dead letter. In two cases it returns an error instead, which stops
-    /// the queue at the message:
+    /// Dead-letters a message that cannot be decompressed. In two cases it returns an error instead, which stops the
+    /// queue at the message:
     /// - The consumer never makes dead letters by itself, because it is polled, broadcasts, or retries for ever.
     /// - The message may be intact, and this build only lacks its compression format.
     async fn dead_letter(&self, record: MessageView, error: CompressionError) -> Result<()> {

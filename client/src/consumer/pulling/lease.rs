@@ -11,9 +11,9 @@ use crate::error::Error;
 
 /// A queue's lock usually passes from one group member to another within this time.
 pub(super) const HANDOVER_TIME: Duration = Duration::from_secs(3);
-/// For how long after a renewal the consumer may commit and start ordered handlers.
+/// For this long after a renewal, the consumer may commit and start ordered handlers. Later it waits for a new renewal.
 const VALID_FOR: Duration = Duration::from_secs(30);
-/// Ordered handlers are cancelled when the last renewal is this old. The broker keeps the lock for 60 s.
+/// Ordered handlers that still run are cancelled when the last renewal is this old. The broker keeps the lock for 60 s.
 const EXPIRES_AFTER: Duration = Duration::from_secs(55);
 
 #[derive(Clone)]
@@ -41,6 +41,7 @@ pub(super) enum LockHolder {
 }
 
 impl LockState {
+    /// Whether the lock is known to belong to another client, even if this consumer never held it.
     fn is_lost(&self) -> bool {
         matches!(self, Self::Lost | Self::Refused(LockHolder::Member))
     }
@@ -50,8 +51,8 @@ impl LockState {
             Self::Held { since, connection } => {
                 since.elapsed() < VALID_FOR && !connection.is_closed()
             }
-            // A concurrent consumer may proceed without the lock, for example if the broker grants no locks. The
-            // consumer counts as the owner until another member is known to hold the lock.
+            // Only a concurrent consumer acquires a queue without its lock, for example if the broker grants no locks.
+            // It counts as the owner until another member is known to hold the lock.
             other => !other.is_lost(),
         }
     }
@@ -87,7 +88,8 @@ impl Lease {
         self.0.borrow().is_owner()
     }
 
-    /// Waits until the state shows either ownership or the loss of the lock. Returns true for ownership.
+    /// Whether the consumer is still the owner. If the last renewal is too old or its connection has closed, waits
+    /// until the lock is renewed or lost.
     pub(super) async fn confirm_owner(&self) -> bool {
         let mut state = self.0.clone();
         let certain = state

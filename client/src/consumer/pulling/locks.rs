@@ -70,7 +70,7 @@ impl QueueLocks {
         }
     }
 
-    /// Asks for the lock and renews it, until the claim is released.
+    /// Asks for the lock and renews it, until the returned claim is released.
     pub(super) fn claim(&self, queue: &MessageQueue) -> LockClaim {
         let broker_locks = self.broker_locks(queue);
         let (state, receiver) = watch::channel(LockState::Requested);

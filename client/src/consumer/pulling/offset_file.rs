@@ -8,7 +8,7 @@
 //! |---|---|
 //! | `offsets@NAME.json` | the member with the instance name `NAME` |
 //! | `offsets.json`, `offsets-2.json`, … | unnamed members; each takes the first file that is not locked |
-//! | `inherited.json` | new members, as initial offsets; a copy of the shared file of releases up to 0.1.2 |
+//! | `inherited.json` | new members, as initial offsets; a copy of the file that all members shared up to 0.1.2 |
 
 use std::collections::BTreeMap;
 use std::fs::{File, TryLockError};

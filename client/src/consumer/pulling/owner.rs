@@ -1,14 +1,15 @@
 //! `run_queue` is the task that manages one assigned queue. It locks the queue, reads its offset, consumes it, drains
-//! it, commits, and unlocks it. The next owner reads the offset only after it has the lock, and so does not get the
-//! consumed messages again.
+//! it, commits, and unlocks it. The member that gets the queue next reads the offset only after it has the lock, and so
+//! does not get the consumed messages again.
 //!
 //! Three cancellation tokens end the work step by step:
 //!
 //! 1. `slot.revoked`: a rebalance or a stop takes the queue away. This also cancels the next token.
-//! 2. `queue.draining`: fetching ends, and messages in progress get the drain time to finish. A seek begins with this
-//!    step.
+//! 2. `queue.draining`: fetching ends, and messages in progress get the drain time to finish.
 //! 3. `queue.cancelled`: handlers that still run are cancelled. If the lock is lost, this step follows at once, without
 //!    a drain.
+//!
+//! A seek takes steps 2 and 3, keeps the lock, and reopens the queue at the new offset.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,8 +54,8 @@ pub(super) struct QueueRunner {
     pub(super) stages: StageTrackers,
 }
 
-/// One tracker for each stage of a queue's lifecycle. It counts the queues that have not completed the stage, so that
-/// the consumer can wait for all of them.
+/// One tracker for each stage of a queue's lifecycle. Each counts the queues that have not completed its stage, so that
+/// the consumer can wait until none is left.
 pub(super) struct StageTrackers {
     /// The first attempt to acquire the queue. The consumer's start waits briefly for this.
     pub(super) acquiring: TaskTracker,
@@ -64,7 +65,7 @@ pub(super) struct StageTrackers {
     pub(super) handing_over: TaskTracker,
 }
 
-/// One queue's tokens in the `StageTrackers`. Setting a token to `None` completes that stage.
+/// Keeps one queue counted in the `StageTrackers`. Setting a field to `None` completes that stage.
 pub(super) struct StageTokens {
     acquiring: Option<TaskTrackerToken>,
     draining: Option<TaskTrackerToken>,
@@ -162,7 +163,7 @@ impl QueueRunner {
                 queue: (*slot.queue).clone(),
             };
             let (error, max_wait) = match lease.next_state().await {
-                // If the lock was granted and is already lost again, `consume` handles that.
+                // If the lock was granted and is already lost again, `consume` notices that and ends at once.
                 LockState::Held { .. } | LockState::Lost => return,
                 LockState::Requested => continue,
                 LockState::Refused(LockHolder::Member) => (locked(), Duration::MAX),
@@ -226,7 +227,7 @@ impl QueueRunner {
             tokens.acquiring = None;
             self.changed.notify_one();
             let end = self.consume(slot, &queue).await;
-            // `close` freezes the offset to commit, and tells whether a seek has caused the drain.
+            // `close` freezes the offset to commit. It returns `SeekingTo` if a seek has caused the drain.
             let (EndReason::Drained, Phase::SeekingTo(offset)) = (&end, queue.close()) else {
                 break end;
             };
@@ -247,6 +248,7 @@ impl QueueRunner {
                 .tasks
                 .spawn(async move { queue.tasks.wait().await });
             queue = reopened;
+            // Wait for the broker to store the new offset before the application's `seek` returns.
             first_commit = CommitKind::Confirmed;
             start_before_any_seek = None;
         };
@@ -257,7 +259,7 @@ impl QueueRunner {
                 .map(drop),
             EndReason::LockLost => Err(queue.not_owner_error()),
         };
-        // If nothing was consumed, a failed commit causes no redelivery, so it is not reported.
+        // If no consumed message or seek has moved the offset, a failed commit loses nothing, and is not reported.
         let is_untouched = start_before_any_seek == Some(queue.committable());
         finalize_commits(&queue, if is_untouched { Ok(()) } else { committed }).await;
         slot.owned.send_replace(None);
@@ -286,6 +288,7 @@ impl QueueRunner {
             }
         };
         let drained = async {
+            // Spawn the tasks once the consumer has started, unless the drain begins first.
             if queue
                 .draining
                 .run_until_cancelled(self.started.cancelled())
@@ -349,8 +352,8 @@ impl QueueRunner {
             settings, stopping, ..
         } = &*self.membership;
         // The limit for draining is normally the drain time. But if a rebalance has revoked the queue and the
-        // application has set no drain time, handlers first get their whole timeout. That extra wait ends as soon as
-        // the consumer stops.
+        // application has set no drain time, running handlers first get the full handler timeout. That extra wait ends
+        // as soon as the consumer stops.
         let lets_handlers_finish =
             settings.drain.is_none() && self.handler.is_some() && slot.revoked.is_cancelled();
         if lets_handlers_finish {
@@ -361,9 +364,9 @@ impl QueueRunner {
         sleep(settings.drain()).await;
     }
 
-    /// Waits for the queue's tasks, which include its handlers. In a polled consumer, a rebalance also waits until the
-    /// application has finished the messages that it holds. A seek or a stop does not, because those messages are
-    /// usually held by the very task that is waiting in `seek` or `stop`.
+    /// Waits for the queue's tasks, which include its handlers. If a rebalance takes the queue from a `PullConsumer`,
+    /// also waits until the application has finished the messages that it holds. A seek or a stop skips that wait,
+    /// because those messages are usually held by the very task that is waiting in `seek` or `stop`.
     async fn drain(&self, queue: &AssignedQueue) {
         queue.tasks.wait().await;
         let finished = async {
