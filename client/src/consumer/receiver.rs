@@ -58,7 +58,7 @@ impl ReceiverBuilder {
 
     /// Delivers a message only when all earlier messages of its [message group](crate::Producer::send_in_group) are
     /// acknowledged or dead letters. Messages without a message group keep the order of their queue. Always on for a
-    /// consumer group with `consumeMessageOrderly`.
+    /// consumer group with the setting `consumeMessageOrderly`.
     pub fn in_order(mut self, on: bool) -> Self {
         self.receiving.in_order = on;
         self
@@ -71,7 +71,7 @@ impl ReceiverBuilder {
     }
 
     /// The memory budget for the bodies of received messages: 100 MiB by default. While it is used up, each `receive`
-    /// takes at most one compressed message from each broker.
+    /// decompresses at most one message from each broker, and gives the other compressed ones back.
     pub fn max_held_bytes(mut self, bytes: usize) -> Self {
         self.spec.settings.limits.bytes = bytes;
         self
@@ -133,8 +133,8 @@ impl Receiver {
     /// empty list if none arrives within `wait`. While brokers are unreachable, it keeps trying until `wait` is over.
     /// Safe to cancel.
     ///
-    /// All brokers are asked at once. Surplus messages that no call takes within 100 ms are returned to their broker.
-    /// That does not count as a delivery attempt.
+    /// All brokers are asked at once, so more messages may arrive than this call returns. Those that no call takes
+    /// within 100 ms are returned to their broker. That does not count as a delivery attempt.
     pub async fn receive(&self, most: usize, wait: Duration) -> Result<Vec<Taken>> {
         if most == 0 {
             return Err(Error::invalid("most", "must be at least 1"));

@@ -45,7 +45,7 @@ pub(super) enum Mode {
 pub(super) struct Consumer {
     pub(super) membership: Arc<Membership>,
     pub(super) mode: Mode,
-    /// `None` if the consumer is polled.
+    /// `None` for a `PullConsumer` or a `Receiver`.
     handler: Option<Arc<Handler>>,
     tracer: Option<Arc<Tracer>>,
     stop: Once,
@@ -110,6 +110,7 @@ impl ConsumerSpec {
                         .map(|topic| assignment.commit_start_offsets(topic.name())),
                 )
                 .await;
+                // The list is empty if the queues come from rebalancing.
                 assignment.replace_all(manual_queues);
                 membership.spawn(keep_balanced(assignment.clone()));
                 membership.spawn(follow_group_pause(assignment.clone()));
@@ -124,6 +125,7 @@ impl ConsumerSpec {
                 }
             }
         }
+        // Clears the reports about broker sets that have left a route but are not down.
         membership.spawn(watch_absent_sets(membership.clone()));
         let is_manually_assigned =
             matches!(&handle.mode, Mode::Pulling(assignment) if assignment.is_manual);
@@ -220,7 +222,8 @@ fn group_taken_error(group: &str) -> Error {
 }
 
 impl Consumer {
-    /// Fetches the topic's route and, in pull mode, records its start offsets. The topic need not exist yet.
+    /// Fetches the topic's route. In pull mode, also notes where the group would start, for `commit_start_offsets` to
+    /// store later. The topic need not exist yet.
     async fn prepare_topic(&self, topic: &str) -> Result<()> {
         let route = self.membership.core.route(topic).await;
         if let Mode::Pulling(assignment) = &self.mode {
@@ -384,6 +387,7 @@ impl Consumer {
     }
 }
 
+/// The client uses this for its heartbeats, and to answer requests from brokers and admin tools.
 struct RegisteredConsumer(Arc<Consumer>);
 
 impl ConsumerMember for RegisteredConsumer {

@@ -12,8 +12,7 @@ use crate::rebalance::Allocation;
 
 /// Lower bound of all periods, so that a period of zero does not cause a busy loop.
 pub(super) const MIN_PERIOD: Duration = Duration::from_millis(10);
-/// The hold time must be bounded, because brokers add it to the current time. When it is over, the consumer simply
-/// pulls again.
+/// The longest time for which a broker is asked to hold a pull. Without a limit, the broker's deadline could overflow.
 pub(super) const MAX_HOLD: Duration = Duration::from_secs(3600);
 pub(super) const MAX_INVISIBLE: Duration =
     Duration::from_millis(minimq_protocol::header::LONGEST_INVISIBLE_MS as u64);
@@ -21,9 +20,9 @@ pub(super) const MAX_INVISIBLE: Duration =
 /// Where a group starts in a queue without a stored offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum StartFrom {
-    /// At the end: the group gets every message that is sent after its first consumer has finished starting. It also
-    /// gets a queue's older messages if the broker still has the queue's first message in memory, or was unavailable
-    /// during that start.
+    /// At the end: the group gets every message that is sent after its first consumer has finished starting. It may
+    /// also get older messages: those of a topic so young that they are all still in the broker's memory, as in
+    /// RocketMQ, and those of a broker that was unavailable during that start.
     #[default]
     End,
     /// At the beginning.
@@ -123,8 +122,8 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// How long a stop or a seek waits for the application to finish its messages. A rebalance waits equally long. If
-    /// the application has set no drain time, a rebalance first gives handlers their whole timeout.
+    /// How long a stop, a seek or a rebalance waits for the application to finish its messages. If the application has
+    /// set no drain time, a rebalance lets handlers run until their timeout before this wait begins.
     pub(crate) fn drain(&self) -> Duration {
         self.drain.unwrap_or(Duration::from_secs(10))
     }
@@ -144,8 +143,8 @@ impl Settings {
         self.pull_batch.unwrap_or(default_batch as i32)
     }
 
-    /// How many bytes a pull requests, so that one answer does not use up a small budget. `None` leaves it to the
-    /// broker.
+    /// How many bytes a pull requests, so that one answer does not use up a small memory budget. `None` leaves it to
+    /// the broker.
     pub(crate) fn pull_bytes(&self) -> Option<i32> {
         const MAX_ANSWER_BYTES: usize = 16 << 20;
         let bytes = self.limits.bytes.div_ceil(4);

@@ -134,9 +134,10 @@ impl Poller {
     }
 
     /// Finishes this clone's messages. A clone that has never polled is probably used only to commit or to shut down,
-    /// so it finishes the messages of the other clones. It leaves them unfinished if more than `max_others` live clones
-    /// have polled. `commit` sets no limit. `shutdown` passes 1, because one of several workers may still be processing
-    /// its messages.
+    /// so it finishes the messages of the other clones, provided that at most `max_others` live clones have polled.
+    ///
+    /// `commit` sets no limit. `shutdown` passes 1, because one of several workers may still be processing its
+    /// messages.
     pub(in crate::consumer) fn finish_own_or_others(&self, max_others: usize) {
         self.finish_own();
         let mut unfinished = self.polls.unfinished.lock();

@@ -5,8 +5,9 @@
 //! `finish` marks them as consumed, or are offered again after `put_back`. The offset to commit (`committable`) never
 //! passes an unfinished message.
 //!
-//! When the drain is over, the queue's task calls `close`. A seek takes the same path: `request_seek` starts the drain,
-//! `close` returns the requested offset, and the task creates a new `AssignedQueue` at that offset.
+//! Before the consumer gives up the queue, the queue *drains*: the messages in progress get time to finish. Then the
+//! queue's task (`run_queue`) calls `close`. A seek takes the same path: `request_seek` starts the drain, `close`
+//! returns the requested offset, and the task creates a new `AssignedQueue` at that offset.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -44,13 +45,14 @@ pub(super) enum Phase {
 struct State {
     phase: Phase,
     messages: ProcessQueue<Delivery>,
-    /// The buffer's share of the budget.
+    /// The buffer's share of the consumer's memory budget.
     charge: MemoryCharge,
 }
 
 pub(super) struct LastCommit {
     pub(super) offset: Option<i64>,
     pub(super) at: Instant,
+    /// Whether the offset is known to be stored. A one-way commit may have been lost.
     pub(super) is_confirmed: bool,
     /// The queue is handed over, so no commit may follow.
     pub(super) is_final: bool,
@@ -59,7 +61,7 @@ pub(super) struct LastCommit {
 pub(in crate::consumer) struct AssignedQueue {
     pub(super) membership: Arc<Membership>,
     pub(in crate::consumer) queue: Arc<MessageQueue>,
-    /// `None` if the consumer does not share queues with its group.
+    /// The consumer's lock on the queue. `None` if the consumer does not share queues with its group.
     pub(super) lease: Option<Lease>,
     pub(super) continuity: Continuity,
     state: Mutex<State>,
@@ -69,6 +71,7 @@ pub(in crate::consumer) struct AssignedQueue {
     messages_arrived: Notify,
     /// Notified when there may be room for a pull, or a drain may be complete.
     pub(super) room_freed: Notify,
+    /// Cancelled when the drain begins.
     pub(super) draining: CancellationToken,
     /// Cancels all tasks of the queue, also running handlers.
     pub(super) cancelled: CancellationToken,
@@ -259,8 +262,8 @@ impl AssignedQueue {
     ///
     /// - A move forwards over messages that the broker has deleted changes only the next pull offset. The buffer is
     ///   kept.
-    /// - Any other move is a seek, which discards the buffer. A backward seek therefore goes back at least to the first
-    ///   unfinished message, so that no discarded message is skipped.
+    /// - Any other move is a seek, which discards the buffer. If a move backwards would skip an unfinished message,
+    ///   the seek goes to the first such message instead.
     ///
     /// No seek is made if the queue is closed or already seeking.
     pub(super) fn correct_offset(&self, to: i64, min_offset: i64) {
@@ -287,8 +290,8 @@ impl AssignedQueue {
         });
     }
 
-    /// Whether the master's queue still matches what was read. If it has diverged, rewinds to the offset of the
-    /// divergence and returns false.
+    /// Checks that the master has not lost pulled messages and reused their offsets, as it may after a failover. If it
+    /// has, rewinds so that the new messages are read, and returns false.
     pub(super) async fn verify_continuity(&self, master: &str) -> Result<bool> {
         let Membership { core, group, .. } = &*self.membership;
         let divergence_offset = self

@@ -44,8 +44,10 @@ pub(super) struct Pull<'a> {
     pub(super) subscription: Option<&'a Arc<Subscription>>,
     /// The id of the master or slave that the last answer suggested pulling from.
     pub(super) broker_id: i64,
+    /// True for a `PullConsumer`, which has no handler.
     pub(super) is_polled: bool,
     pub(super) indicator: &'a HealthIndicator,
+    /// Remembers which filter servers have recently failed.
     pub(super) filter_servers: &'a FilterServers,
 }
 
@@ -63,7 +65,7 @@ impl Pull<'_> {
         &self.queue.queue.topic
     }
 
-    fn has_uploaded_filter(&self) -> bool {
+    fn has_wasm_filter(&self) -> bool {
         self.subscription
             .is_some_and(|subscription| subscription.is_class_filter())
     }
@@ -83,12 +85,12 @@ impl Pull<'_> {
             self.choose_broker(route)
                 .is_some_and(|current| current.addr != broker.addr)
         };
-        let pulled = if self.has_uploaded_filter() {
+        let pulled = if self.has_wasm_filter() {
             // `call` monitors only the filter server, which may still answer probes while the broker behind it hangs.
             // So monitor the broker too. `broker_watch` only tells the monitor what to watch; no second pull is sent.
             //
-            // With a hold time above zero, a successful probe of the broker would mark the queue as healthy. That would
-            // be wrong: a live broker does not show that the filter server has accepted this pull.
+            // `hold` is zero so that a successful probe of the broker does not mark the queue as healthy. A live broker
+            // does not show that the filter server has accepted this pull.
             let broker_watch = LongPoll {
                 hold: Duration::ZERO,
                 ..self.long_poll(broker.addr)
@@ -140,19 +142,19 @@ impl Pull<'_> {
             group, settings, ..
         } = self.membership();
         let subscription = self.subscription.map(Arc::as_ref);
-        let has_uploaded_filter = self.has_uploaded_filter();
+        let has_wasm_filter = self.has_wasm_filter();
         let committable = self.queue.committable();
         // A pull from the master also commits the offset, if the consumer has a handler and still owns the queue. A
         // pull through a filter server never commits: that commit might arrive after a newer one that was sent
         // directly.
         let commit = !self.is_polled
             && !broker.is_slave
-            && !has_uploaded_filter
+            && !has_wasm_filter
             && committable > 0
             && self.queue.lease.as_ref().is_some_and(Lease::is_owner);
-        // A polled consumer sends its filter with each pull. For other consumers, and for a WebAssembly filter, the
+        // A `PullConsumer` sends its filter with each pull. For other consumers, and for a WebAssembly filter, the
         // server uses the filter registered earlier.
-        let send_expression = self.is_polled && !has_uploaded_filter;
+        let send_expression = self.is_polled && !has_wasm_filter;
         let header = PullMessageRequest {
             consumer_group: group,
             topic: self.topic(),
@@ -160,7 +162,7 @@ impl Pull<'_> {
             queue_offset: self.queue.with_buffer(ProcessQueue::next_offset),
             max_msg_nums: settings.pull_batch(),
             // The arguments are: commit offset, long poll, subscription included, class filter, lite pull.
-            sys_flag: pull::build(commit, true, send_expression, has_uploaded_filter, false),
+            sys_flag: pull::build(commit, true, send_expression, has_wasm_filter, false),
             commit_offset: if commit { committable } else { 0 },
             suspend_timeout_millis: settings.pull_hold.as_millis() as i64,
             subscription: send_expression
@@ -172,7 +174,7 @@ impl Pull<'_> {
         };
         let request = Command::request_with(request::PULL_MESSAGE, &header);
         // Broadcast members may have different filters, so the server must apply this member's own.
-        match has_uploaded_filter && settings.broadcast {
+        match has_wasm_filter && settings.broadcast {
             true => request.with_ext(OWN_FILTER, "true"),
             false => request,
         }
@@ -195,6 +197,7 @@ impl Pull<'_> {
             .is_some_and(|route| predicate(&route))
     }
 
+    /// Abandons the pull if `addr` is unresponsive and `has_alternative` finds another server in the current route.
     async fn call(
         &self,
         addr: &str,

@@ -173,8 +173,8 @@ impl<'a> SendBack<'a> {
             properties,
             body: record.body_bytes(),
             unique_keys: delivery.id(),
-            // Only producers check this field. The copy's level is in its `DELAY` property. The broker lowers a level
-            // that is too high.
+            // Only producers use this field, to check a level against the broker's highest. The copy's level is in its
+            // `DELAY` property, and needs no check, because the broker lowers a level that is too high.
             delay_level: 0,
             is_timed: delay_property.is_some_and(|(name, _)| name != property::DELAY),
             reconsume_times: delivery.attempts().saturating_add(1),

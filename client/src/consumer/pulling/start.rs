@@ -55,8 +55,8 @@ impl StartOffset {
 enum Fallback {
     Offset(i64),
     Time(i64),
-    /// As `Time`, for a group without any offset in the topic. This also overrides the offset 0 that a broker may
-    /// answer although the group has committed nothing.
+    /// As `Time`, but the group has no offset in any queue of the topic. So this fallback also overrides the broker's
+    /// ambiguous 0.
     TimeOfNewGroup(i64),
 }
 
@@ -144,8 +144,8 @@ impl StartOffsets {
 
     /// Returns the queue's start offset, and discards its fallback, which applies only once.
     pub(super) async fn resolve(&self, queue: &MessageQueue) -> Result<StartOffset> {
-        // Fetch the route and record the fallbacks, in case the application has assigned a queue of a new topic. Record
-        // them even if the route lookup fails, so that a topic that appears later is read from its beginning.
+        // The application may have assigned this queue without subscribing, so its topic may have no fallbacks yet. If
+        // there is no route, the topic is recorded without fallbacks, and is read from its beginning once it appears.
         let route = self.membership.core.route(&queue.topic).await;
         self.record_fallbacks_once(&queue.topic).await;
         route?;
@@ -157,9 +157,9 @@ impl StartOffsets {
     /// Commits the recorded end offsets of the queues in which the group has no offset. Otherwise a member that
     /// subscribes later could be assigned such a queue, start at a later end, and skip messages.
     ///
-    /// Does nothing if any fallback is a time. That happens, for example, if a broker has failed to return an end
-    /// offset; committing now would mean waiting for that broker again. Each queue's offset is instead committed when
-    /// the queue is assigned.
+    /// Does nothing if any fallback is a time; each offset is then committed when its queue is assigned. With
+    /// `StartFrom::End`, a time means that a broker has not returned a queue's end, and a commit would wait for that
+    /// broker again.
     pub(super) async fn commit_end_offsets(&self, topic: &str) {
         let fallbacks = self.fallbacks_of(topic);
         if !fallbacks
@@ -206,8 +206,7 @@ impl StartOffsets {
             (_, Some(Fallback::TimeOfNewGroup(time))) if !self.has_offset(queue).await? => {
                 self.at_time(queue, time).await?
             }
-            // Start at 0. Even a stored 0 counts as chosen, since it may be the broker's default answer, and still has
-            // to be committed.
+            // A stored 0 may be only the broker's default answer, so it is `Chosen` too, and will be committed.
             (Some(0), _) | (_, None | Some(Fallback::Offset(0))) => StartOffset::Chosen(0),
             // The queue's broker joined after the group began to consume the topic. All its messages are new to the
             // group, so ignore the fallback.
@@ -253,7 +252,7 @@ async fn is_at_added_broker(core: &Arc<Core>, group: &str, queue: &MessageQueue)
         .each_broker()
         .filter(|(broker, _)| *broker != queue.broker_name)
     {
-        let consumed_earlier = async {
+        let begins_after_last_consumed = async {
             let stats = admin
                 .consume_stats_at(addr, group, Some(&queue.topic))
                 .await
@@ -287,7 +286,7 @@ async fn is_at_added_broker(core: &Arc<Core>, group: &str, queue: &MessageQueue)
                         .ok()?,
             )
         };
-        if consumed_earlier.await == Some(true) {
+        if begins_after_last_consumed.await == Some(true) {
             return true;
         }
     }

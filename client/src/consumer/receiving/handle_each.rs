@@ -1,5 +1,5 @@
 //! The dispatch loop of a push consumer in receive mode. It requests as many messages as there are free handlers, and
-//! settles each message according to its handler's outcome.
+//! acknowledges, retries or rejects each message according to its handler's outcome.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,9 +18,9 @@ use crate::consumer::outcome::Outcome;
 use crate::consumer::settings::MAX_INVISIBLE;
 use crate::error::Error;
 
-/// A handler call keeps its permit while its messages are settled, so that unsettled messages do not pile up. If
-/// settling takes longer than this, the permit is released, so that one slow broker does not block the messages of
-/// other brokers.
+/// Each handler call takes one of `concurrency` permits. It keeps the permit while its messages are settled, so that
+/// unsettled messages do not pile up. After this time it releases the permit anyway, so that one slow broker does not
+/// block the messages of other brokers.
 const SLOW_BROKER_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(in crate::consumer) async fn handle_each(inbox: Arc<Inbox>, handler: Arc<Handler>) {
@@ -34,6 +34,7 @@ pub(in crate::consumer) async fn handle_each(inbox: Arc<Inbox>, handler: Arc<Han
     let _running = inbox.handlers.token();
     let mut suspended = suspended.subscribe();
     loop {
+        // Wait for a free handler.
         drop(handler.acquire_permit().await);
         budget.wait_for_room().await;
         _ = suspended.wait_for(|is_suspended| !is_suspended).await;
@@ -101,7 +102,7 @@ async fn settle(membership: &Membership, message: &Taken, outcome: Outcome) {
             Outcome::Done => message.ack().await,
             Outcome::Retry => message.retry().await,
             Outcome::RetryAtLevel(level) => {
-                // `delay` is `Some` if the level encodes a custom delay from `Outcome::retry_after`.
+                // `Outcome::retry_after` packs its delay into `level` as a negative number, which `delay` unpacks.
                 let delay = outcome
                     .delay()
                     .unwrap_or_else(|| default_delay_of_level(level));

@@ -1,4 +1,4 @@
-//! Fetches a consumer's messages from all its sources. Each source has at most one request in flight.
+//! Fetches a consumer's messages from each topic at each broker. Each such *source* has at most one request in flight.
 //!
 //! `receive` starts a long poll at every source, and returns with the first messages that arrive. The other polls keep
 //! running, and may bring messages for which no call is waiting. The broker hides such messages from the whole group
@@ -41,7 +41,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 /// A message waits in the buffer for its invisible time divided by this number, but no longer than `MAX_BUFFER_TIME`.
 const BUFFER_TIME_DIVISOR: u32 = 20;
 const MAX_BUFFER_TIME: Duration = Duration::from_millis(100);
-/// A source that always answers after another one could have its messages given back every time, and starve. So such a
+/// `receive` returns with the first answer, so a slower source could have its messages given back every time. Such a
 /// source gets a *head start*: a later `receive` polls it first, and waits up to this long before polling the others.
 const HEAD_START: Duration = Duration::from_millis(100);
 
@@ -52,12 +52,14 @@ pub(in crate::consumer) struct Inbox {
     state_changed: Notify,
     /// The running `fetch` tasks.
     requests: TaskTracker,
+    /// The running handler calls of a push consumer.
     pub(super) handlers: TaskTracker,
 }
 
 #[derive(Default)]
 struct State {
-    /// The topics whose initial sources have been created. Sources that come later are read from their beginning.
+    /// The topics for which `StartFrom` no longer applies. Any source that they get from now on is read from its
+    /// beginning.
     topics: BTreeSet<String>,
     sources: BTreeMap<SourceKey, SourceEntry>,
     messages: VecDeque<BufferedMessage>,
@@ -120,9 +122,9 @@ impl Inbox {
     /// Waits, for up to `ANSWER_TIMEOUT`, until every source has been tried once. That first request makes the broker
     /// store a new group's start offsets.
     ///
-    /// The application may begin to send as soon as this returns. A queue's end that is looked up later could lie past
-    /// those messages, and the group would skip them. So if a broker has not answered in time, a new group reads that
-    /// broker's queues from the beginning.
+    /// With `StartFrom::End`, those offsets are the queues' ends. The application may begin to send as soon as this
+    /// returns, and an end that is looked up later could skip its messages. So if a broker has not answered in time, a
+    /// new group reads that broker's queues from the beginning.
     pub(in crate::consumer) async fn wait_for_start_offsets(&self) {
         let all_tried = self.membership().health.wait_until_all_tried();
         if timeout(ANSWER_TIMEOUT, all_tried).await.is_ok() {
@@ -403,8 +405,8 @@ impl Inbox {
         self.state_changed.notify_waiters();
     }
 
-    /// Gives back the messages that had arrived by the time `arrived`, unless a `receive` takes them soon.
-    async fn give_back_later(&self, arrived: Instant) {
+    /// Gives back the messages that had arrived by `cutoff`, unless a `receive` takes them soon.
+    async fn give_back_later(&self, cutoff: Instant) {
         let buffer_time = (self.receiving.invisible_time / BUFFER_TIME_DIVISOR)
             .clamp(MIN_PERIOD, MAX_BUFFER_TIME);
         self.membership()
@@ -416,7 +418,7 @@ impl Inbox {
             let state = &mut *self.state.lock();
             while let Some(BufferedMessage { message, .. }) = state
                 .messages
-                .pop_front_if(|buffered| buffered.arrived_at <= arrived)
+                .pop_front_if(|buffered| buffered.arrived_at <= cutoff)
             {
                 let queue = message.queue();
                 let name = SourceKey {
@@ -508,8 +510,8 @@ impl Inbox {
     }
 }
 
-/// Among the unanswered requests whose hold time has ended, the latest time at which an answer is due. `None` if there
-/// are no such requests, or all are overdue.
+/// The latest time at which an answer is due, among the requests whose `until` has passed. `None` if there are no such
+/// requests, or all are overdue.
 fn last_answer_due(state: &State, now: Instant) -> Option<Instant> {
     let due = state
         .sources

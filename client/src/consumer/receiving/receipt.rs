@@ -1,4 +1,4 @@
-//! Settles messages at their brokers, and extends their invisible time.
+//! Sends the requests that *settle* a message (acknowledge, retry, reject, give back) or extend its invisible time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,7 +28,8 @@ use crate::timers::ms_text;
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 
-/// The fields are ordered so that sorting brings together the receipts that fit into one `BatchAck`.
+/// Identifies one delivery. The fields are ordered so that sorting brings together the receipts that fit into one
+/// `BatchAck`.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Receipt {
     pub(super) queue: Arc<MessageQueue>,
@@ -57,10 +58,11 @@ pub(super) enum VisibilityChange {
     Retry,
     RetryAfter(Duration),
     Reject,
+    /// Redeliver at once, without counting an attempt.
     GiveBack,
 }
 
-/// Sends the requests that settle messages. Every `Taken` of a consumer shares it.
+/// Shared by every `Taken` of a consumer.
 pub(super) struct Settler {
     pub(super) membership: Arc<Membership>,
     /// How many received messages this consumer or the application still holds.
@@ -119,6 +121,7 @@ impl Settler {
             }));
         }
         let results = join_all(requests).await;
+        // If any broker may have got its request, the error must not claim that nothing was sent.
         let mut effects = SideEffects::from_results(&results);
         results
             .into_iter()
@@ -196,7 +199,7 @@ impl Settler {
             stats.record_failure(&queue.topic, Duration::ZERO);
         }
         let answer = self.send(&queue.topic, &queue.broker_name, request).await?;
-        if let Some(delivery) = delivery.filter(|_| is_failure && has_ended_message(&answer)) {
+        if let Some(delivery) = delivery.filter(|_| is_failure && shows_no_redelivery(&answer)) {
             self.membership.report_dead_letter(delivery);
         }
         Ok(())
@@ -257,7 +260,7 @@ impl Settler {
 
 /// Whether the answer to a `VisibilityChange` shows that the message will not come again. The broker then issues no new
 /// receipt, so `pop_time` is 0.
-fn has_ended_message(answer: &Command) -> bool {
+fn shows_no_redelivery(answer: &Command) -> bool {
     answer
         .header()
         .is_ok_and(|header: PopMessageResponse<'_>| header.pop_time == 0)

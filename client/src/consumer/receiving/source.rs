@@ -1,4 +1,4 @@
-//! Sends the `POP_MESSAGE` requests of one source, and decodes the answers.
+//! Sends the `POP_MESSAGE` requests for one topic at one broker, and decodes the answers.
 //!
 //! With `StartFrom::End`, a new group skips old messages, but must get all that are sent after the consumer has
 //! started. So the first `fetch` looks up the queues' end offsets and passes them to the broker. If that lookup fails
@@ -44,11 +44,12 @@ pub(super) struct SourceKey {
 
 #[derive(Clone, Copy)]
 pub(super) enum FetchKind {
-    /// Requests no messages. Only checks that the source works, and makes the broker record a new group's start
-    /// offsets. A broker without this mini-MQ extension returns one message.
+    /// Checks that the source works, and makes the broker record a new group's start offsets. It asks for one message,
+    /// with a flag that tells a mini-MQ broker to return none. Other brokers return the message.
     BeginOnly,
     Messages {
         max: usize,
+        /// The broker may hold the request until this time.
         until: Instant,
     },
 }
@@ -74,7 +75,7 @@ pub(super) struct FetchedMessages {
 
 /// A message that the application does not get.
 pub(super) enum SkippedMessage {
-    /// The tag does not match the subscription. The broker compares only the hashes of tags.
+    /// The tag does not match the subscription. The broker has sent the message because it compares only tag hashes.
     TagMismatch(Receipt),
     /// The body cannot be decoded. The message is retried, since another member may be able to read it; if none can, it
     /// becomes a dead letter.
@@ -194,7 +195,7 @@ impl MessageSource {
             hold: poll_time,
             indicator: &self.health,
         };
-        // `call` abandons the poll if the broker is unresponsive and `may_give_up` returns true.
+        // `liveness.call` abandons the poll if the broker is unresponsive and `may_give_up` returns true.
         let may_give_up = || {
             stopping.is_cancelled()
                 || core
@@ -280,6 +281,7 @@ impl MessageSource {
                     Err(error) => {
                         tracing::error!(%queue, %error, "a message cannot be read");
                         let delivery = with_body(Bytes::new());
+                        // The retry passes this error to the broker.
                         delivery.explain(error);
                         unpacked
                             .skipped

@@ -33,7 +33,7 @@ struct GroupAtBroker {
 
 /// Never returns. Brokers are queried only while a message is overdue or keeps failing.
 pub(in crate::consumer) async fn report_stalls(inbox: Arc<Inbox>) {
-    let (membership, unacknowledged) = (inbox.membership(), &inbox.settler.unsettled);
+    let (membership, unsettled) = (inbox.membership(), &inbox.settler.unsettled);
     let asks_for_order = membership
         .settings
         .receiving
@@ -41,7 +41,7 @@ pub(in crate::consumer) async fn report_stalls(inbox: Arc<Inbox>) {
     let mut indicators = BTreeMap::new();
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
-        let suspects = unacknowledged.lock().possibly_stalled_queues();
+        let suspects = unsettled.lock().possibly_stalled_queues();
         let brokers = BTreeSet::from_iter(suspects.iter().map(|queue| queue.broker_name.clone()));
         let answers = brokers.into_iter().map(|broker| async move {
             // After an error, decide without the broker's data. The fetch requests already report an unreachable
@@ -53,7 +53,7 @@ pub(in crate::consumer) async fn report_stalls(inbox: Arc<Inbox>) {
         });
         let group_by_broker = BTreeMap::from_iter(join_all(answers).await);
         // Queues that are still stalled take their indicators over from `previous`. The other indicators are dropped at
-        // the end of this round.
+        // the end of this round, which clears their reports.
         let mut previous = std::mem::take(&mut indicators);
         for queue in suspects {
             let group = &group_by_broker[&queue.broker_name];
@@ -65,7 +65,7 @@ pub(in crate::consumer) async fn report_stalls(inbox: Arc<Inbox>) {
                 oldest_offset: queue_state.map(|queue_state| queue_state.oldest_offset),
                 is_ordered: asks_for_order || group.is_ordered,
             };
-            let Some(error) = unacknowledged.lock().find_stall(&queue, &progress) else {
+            let Some(error) = unsettled.lock().find_stall(&queue, &progress) else {
                 continue;
             };
             let part = ConsumerPart::Queue((*queue).clone());

@@ -2,8 +2,9 @@
 //! application has not finished such a message within `STALLED_AFTER`, or if the queue is ordered and a message keeps
 //! failing.
 //!
-//! After this consumer has returned or dropped a message, another member may finish it, or an operator may skip it. So
-//! `possibly_stalled_queues` only names suspects, and `find_stall` decides with the broker's `QueueProgress`.
+//! Once this consumer has dropped, retried or given back a message, another member may finish it, or an operator
+//! may skip it. So `possibly_stalled_queues` only names suspects, and `find_stall` decides with the broker's
+//! `QueueProgress`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -53,13 +54,12 @@ impl Entry {
         self.state != DeliveryState::Returned && self.received_at.elapsed() >= STALLED_AFTER
     }
 
-    fn may_block_queue(&self, offset: i64, progress: &QueueProgress) -> bool {
+    fn needs_tracking(&self, offset: i64, progress: &QueueProgress) -> bool {
         match (self.state, progress.oldest_offset) {
             (DeliveryState::Held { .. }, _) => true,
             // Without ordering, no later message waits for a retry.
             (DeliveryState::Returned, _) if !progress.is_ordered => false,
-            // The message blocks the queue if it is the oldest unacknowledged one. If the oldest unacknowledged message
-            // comes after it, it is already finished.
+            // This message is either the oldest unacknowledged one, which blocks the queue, or is already finished.
             (_, Some(oldest)) if oldest >= offset => oldest == offset,
             // The broker reports no offset, or an earlier one, so this message's state is unknown. Keep tracking it for
             // a limited time.
@@ -155,7 +155,7 @@ impl UnsettledMessages {
         progress: &QueueProgress,
     ) -> Option<Error> {
         let entries = self.0.get_mut(queue)?;
-        entries.retain(|offset, entry| entry.may_block_queue(*offset, progress));
+        entries.retain(|offset, entry| entry.needs_tracking(*offset, progress));
         entries.iter().find_map(|(offset, entry)| {
             Some(Error::Stalled {
                 reason: entry.stall_reason(progress)?,
