@@ -1,11 +1,12 @@
-//! Converts between users and entries of the catalog.
+//! Converts between users and the catalog, which has one entry for each user. In this file, an *entry* is such a
+//! catalog entry, not a part of a policy.
 //!
 //! To change users, a master reads them with `CatalogUsers::of`, modifies a copy, and turns the difference into catalog
 //! edits with `add_edits`.
 //!
-//! `Users::origin` records the catalog's version and a digest of the users as they were read. If the digest no longer
-//! matches, an operator has edited `users.json`, and `take_edited_passwords` copies the edited passwords to the
-//! catalog's users.
+//! `Users::origin` records the catalog's version and a digest of the users as they were read. If the users later have
+//! another digest, an operator has edited `users.json`. The passwords of such an edit are kept: see
+//! `take_edited_passwords`.
 
 use std::collections::BTreeMap;
 
@@ -120,7 +121,8 @@ impl User {
         single_user.by_name.into_values().next()
     }
 
-    /// A disabled placeholder for a user whose entry cannot be decoded. Its password is a hash of the entry.
+    /// A disabled placeholder for a user whose entry cannot be decoded. Every user in `users.json` must have a
+    /// password, so a hash of the entry serves as one.
     fn locked_out(entry: &Entry) -> Self {
         // `prove` is an HMAC. With an empty key it serves as a plain hash.
         let hash = SigningKey::new("").prove(entry.value.0.as_bytes());
@@ -137,7 +139,7 @@ impl User {
             is_disabled: !self.is_enabled,
             is_super: self.is_super,
             password: Opaque(self.password.0.clone()),
-            // The empty resource filter selects all of the user's policy entries.
+            // The empty resource filter leaves nothing out.
             policies: self.acl(name, "").unwrap_or_default().policies,
             ..UserEntry::default()
         }
@@ -178,9 +180,11 @@ impl Users {
             .any(|name| !self.migrated.contains(name) && !other.contains(name))
     }
 
-    /// If an operator has edited the broker's local `users.json`, copies its passwords into `self`. `file` holds the
-    /// users of that file. Skips users that the catalog has changed since the file was written, because the file may
-    /// hold their old password.
+    /// Copies passwords from `file` into `self`, if an operator has edited `file`. `self` holds the users of `catalog`,
+    /// and `file` those of the local `users.json`.
+    ///
+    /// Skips users that the catalog has changed since the file was written, because the file may hold their old
+    /// password.
     pub fn take_edited_passwords(&mut self, file: &Self, catalog: &Content) {
         let Some(file_revision) = file
             .revision_in(&catalog.version.id)
@@ -212,16 +216,16 @@ impl Users {
         catalog: &Content,
         edits: &mut Edits,
     ) -> Result<(), UserError> {
-        // A change that only revokes rights must not fail for lack of space. It is marked urgent, which lets it use the
-        // catalog's reserved space, and it may use the full size of an entry.
+        // A change that only revokes rights must not fail for lack of space. So it counts as urgent, and may use the
+        // space that the catalog and each user's entry hold in reserve.
         edits.is_urgent = self.grant_no_more_than(before);
         let limit = if edits.is_urgent {
             MAX_COMMAND_BYTES
         } else {
             MAX_ENTRY_BYTES_AFTER_GRANT
         };
-        // The catalog has a single deletion counter, whose name is empty. Updating it makes `last_change` see the
-        // deletion.
+        // `last_change` sees a deletion only through this counter. There is just one, so its name in the catalog is
+        // empty.
         let mut deletions: UserDeletions = catalog.get("").ok().flatten().unwrap_or_default();
         for name in before.by_name.keys().filter(|name| !self.contains(name)) {
             deletions.count += 1;
@@ -235,8 +239,8 @@ impl Users {
         {
             let key = Kind::User.key(name);
             let mut value = user.to_entry(name);
-            // Keep the old entry's fields that this release does not know (`other`). Never overwrite an entry that
-            // cannot be decoded.
+            // `UserEntry::other` holds the fields that this release does not know, which must be preserved. An entry
+            // that cannot be decoded is never overwritten.
             if let Some(old) = catalog.entries.get(&key) {
                 let old = User::from_entry(old).and(old.decode::<UserEntry>().ok());
                 value.other = old.ok_or_else(|| unreadable_user_message(name))?.other;

@@ -1,12 +1,13 @@
 //! Authenticates and authorizes requests: who is the sender, and does that account have the required rights?
 //!
-//! There are three ways to check a request, which all end in `evaluate`:
+//! `AccessControl` has three ways to check a request, which all end in its private method `evaluate`:
 //!
 //! - `identify` verifies the signature once, and returns a `Caller`. `require` and `allows` then check that caller's
 //!   rights as often as needed. The broker does this for most requests.
-//! - `authorize` does both in one step, without allocating. It is the broker's fast path for sends.
-//! - `check` also does both, but takes `Need`s and always uses the error texts of plain accounts. The name server uses
-//!   it.
+//! - `authorize` verifies the signature and checks the rights in one step, without allocating. It is the broker's fast
+//!   path for sends.
+//! - `check` is like `authorize`, but takes `Need`s and always uses the error texts of plain accounts. The name server
+//!   uses it.
 //!
 //! A request arrives directly, from a proxy on behalf of an SDK client (the `_sdk` methods), or through a gateway (the
 //! `_via` methods).
@@ -464,7 +465,7 @@ impl AccessControl {
             return Ok(Pass::GlobalWhiteList);
         }
         // The configuration may exempt the request from authentication or authorization. So a missing or disabled
-        // account is not refused at once, but only at `account?` below.
+        // account is refused only when the check of the signature or of a right needs it (`account?`).
         let account = match rules.accounts.get(name) {
             Some(account) if is_direct && account.white_list.matches(origin.peer) => {
                 return Ok(Pass::AccountWhiteList);
@@ -480,6 +481,7 @@ impl AccessControl {
             .contains(origin.code, is_from_sdk)
         {
             if !settings.authorizes {
+                // Neither the signature nor the policies are checked.
                 return Ok(Pass::Signed);
             }
         } else if !is_signed(account?) {
@@ -508,7 +510,8 @@ impl AccessControl {
         Ok(Pass::Signed)
     }
 
-    /// `addresses` are the possible addresses of the client.
+    /// Finds the rule that decides whether `account` has `right`. Policy entries are matched against `addresses`, the
+    /// possible addresses of the client.
     pub(super) fn deciding_rule<'a>(
         &'a self,
         account: &'a Account,
@@ -551,9 +554,10 @@ impl AccessControl {
             DecidingRule::Policies(query, found)
         };
         let rule = rule_for(actions);
-        // A right may list several actions, of which any one suffices. But `rule_for` refuses if it finds a Deny for
-        // any of them. A consumer who is denied only Pub would then be unable to query the topic's route. So for a
-        // user's route query or offset commit, try Pub and Sub separately.
+        // A right may list several actions, of which any one suffices. But `rule_for` may find a Deny for just one of
+        // them, and refuse: a consumer who is denied only Pub could not query the topic's route. So a user gets further
+        // tries. A route query (Pub or Sub) tries each action alone, and an offset commit (Sub or Update) tries Sub
+        // alone.
         let is_route_or_commit =
             actions == AccessLevel::Use.actions() || actions == AccessLevel::Commit.actions();
         if rule.allows() || account.plain.is_some() || !is_route_or_commit {
@@ -568,7 +572,7 @@ impl AccessControl {
     }
 
     /// The addresses to match policies against. Any client can pose as a proxy and claim a false address, so the peer's
-    /// address is included unless the peer is a trusted proxy.
+    /// address is included unless the peer is a trusted proxy. A single address is returned twice.
     fn possible_client_addresses(&self, origin: RequestOrigin) -> [IpAddr; 2] {
         let mut trusted = self.user_settings.trusted_proxies.iter();
         match origin.proxied_client() {

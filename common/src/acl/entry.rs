@@ -208,8 +208,8 @@ impl Entry {
         info
     }
 
-    /// Whether this entry applies to a client. `addresses` has several candidates if the client's real address is
-    /// uncertain. To fail closed, an Allow must cover all of them, while a Deny needs to cover only one.
+    /// Whether this entry applies to a client. Behind an untrusted proxy, `addresses` has several candidates for the
+    /// client's real address. To fail closed, an Allow must cover all of them, while a Deny needs to cover only one.
     pub(super) fn applies_to(&self, addresses: &[IpAddr]) -> bool {
         if self.networks.is_empty() {
             return true;

@@ -59,7 +59,7 @@ pub enum Poll {
     Unchanged,
     /// New rules are in force.
     Reloaded,
-    /// A file has changed but cannot be used. The old rules stay in force.
+    /// A file has changed but cannot be used. Its old rules stay in force.
     Kept,
 }
 
@@ -168,7 +168,7 @@ impl AccountFiles {
         self.last_error = None;
         // A file that cannot be used keeps its last valid content.
         let mut updated_files = Vec::with_capacity(paths.len());
-        let mut kept_old_rules = false;
+        let mut has_unusable_file = false;
         for path in paths {
             let old = self
                 .loaded
@@ -189,7 +189,7 @@ impl AccountFiles {
                     updated_files.push(new);
                 }
                 Err(error) => {
-                    kept_old_rules = true;
+                    has_unusable_file = true;
                     self.record_error(&path, stamp, error);
                     updated_files.extend(old);
                 }
@@ -204,7 +204,7 @@ impl AccountFiles {
         self.loaded = updated_files;
         if !changed {
             return (
-                if kept_old_rules {
+                if has_unusable_file {
                     Poll::Kept
                 } else {
                     Poll::Unchanged
@@ -219,7 +219,7 @@ impl AccountFiles {
                     "access control: new rules are in force"
                 );
                 (
-                    if kept_old_rules {
+                    if has_unusable_file {
                         Poll::Kept
                     } else {
                         Poll::Reloaded

@@ -15,7 +15,7 @@ use crate::clock::Clock;
 /// The Super users named in a broker's configuration.
 #[derive(Default)]
 pub struct ConfiguredUsers {
-    /// The first administrator.
+    /// The *first administrator*: the user with which an operator sets up the other users.
     pub initial: Option<UserInfo>,
     /// The user that signs the broker's own requests.
     pub inner: Option<UserInfo>,
@@ -53,9 +53,10 @@ pub fn create_initial_users(
     let mut users = Users::clone(&before);
     let inner_name = configured.inner.as_ref().map(|inner| &inner.username);
     if let Some(initial) = &configured.initial {
-        // If an enabled administrator exists besides the broker's own user, do not create the first administrator. An
-        // operator may have deleted the first administrator under an earlier release, which did not record the names in
-        // `migrated`.
+        // `migrated` alone does not show whether an operator has deleted the first administrator, because earlier
+        // releases did not record the name. So that user is not created if an enabled Super user exists besides the
+        // broker's own. The exception is a configuration that gives both the same name, since the broker needs its
+        // user.
         let has_other_admin = users
             .by_name
             .iter()

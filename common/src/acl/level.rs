@@ -22,7 +22,7 @@ pub enum AccessLevel {
     Read,
     /// To see stats and settings.
     Describe,
-    /// To see an entry in the list of topics or groups.
+    /// To see a name in the list of topics or groups.
     List,
     /// To see other accounts' clients, quotas and rights.
     Inspect,

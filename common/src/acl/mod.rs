@@ -5,11 +5,13 @@
 //!   *permissions* PUB and SUB on topics and groups, or is an admin. A client whose address is in a *white list* needs
 //!   no signature.
 //! - A *user* of ACL 2.0 (RocketMQ 5.x) is kept in `users.json`, and is an administrator if it is a *Super* user. It
-//!   has two *policies*, Custom and Default. A policy is a list of *entries*, each of which allows or denies *actions*
-//!   on a resource. A *subject* names a user as `User:NAME`.
+//!   has two *policies*, Custom and Default, of which Custom takes precedence. A policy is a list of *entries*, each of
+//!   which allows or denies *actions* on a resource. A *subject* names a user as `User:NAME`.
 //!
-//! A `Right` is something that a request needs. It names the actions that a user must be allowed, and the permission
-//! that a plain account must have. A [`Need`] is a simpler form, with only the [`Permission`].
+//! The *rules* are all accounts of both kinds, and the white lists.
+//!
+//! A `Right` is something that a request needs. It names actions, of which a user must be allowed at least one, and the
+//! permission that a plain account must have. A [`Need`] is a simpler form, with only the [`Permission`].
 //!
 //! The files are read at startup, polled for changes, and edited by admin requests (codes 50, 51, 53 and 3001 to 3008).
 //!
@@ -118,7 +120,7 @@ pub enum Pass {
     GlobalWhiteList,
     /// The address is in the account's white list. The signature was not checked.
     AccountWhiteList,
-    /// The signature is correct, and the account has the permissions.
+    /// The signature is correct and the account has the permissions, as far as the configuration requires these checks.
     Signed,
 }
 
@@ -180,7 +182,7 @@ struct RuleSources {
     plain_rules: Rules,
     user_file: Option<UserFile>,
     /// Users that no request to this server can change. In a `minimq node` cluster, these are the accounts with which
-    /// the servers call each other. On a name server, they are the administrators in its catalogs.
+    /// the servers call each other. On a name server, they are the Super users in the catalog of each cluster.
     fixed_users: Users,
 }
 
@@ -396,7 +398,7 @@ impl AccessControl {
         self.changes.send_replace(());
     }
 
-    /// Polls the files for changes until `stop` is cancelled. RocketMQ polls every 5 s.
+    /// Polls the files every `period`, until `stop` is cancelled.
     pub async fn watch(self: Arc<Self>, period: Duration, stop: CancellationToken) {
         let mut ticks = tokio::time::interval(period);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -417,7 +419,7 @@ impl AccessControl {
         }
     }
 
-    /// Adds or changes an account (request 50). Writes the file, and takes effect at once.
+    /// Adds or changes a plain account (request 50). Writes the file, and takes effect at once.
     ///
     /// # Errors
     /// The change is invalid or cannot be written, and nothing is changed. Servers answer with result code 209.
@@ -434,7 +436,7 @@ impl AccessControl {
         self.change_account_files(|files| files.update_account(update))
     }
 
-    /// Deletes an account (request 51). Writes the file, and takes effect at once.
+    /// Deletes a plain account (request 51). Writes the file, and takes effect at once.
     ///
     /// # Errors
     /// The account does not exist, or its file could not be written. Servers answer with result code 210.
@@ -476,7 +478,7 @@ impl AccessControl {
             .unwrap_or_default()
     }
 
-    /// The users in force.
+    /// The users in force, except those that no request can change.
     ///
     /// # Errors
     /// ACL 2.0 is switched off.
@@ -484,7 +486,7 @@ impl AccessControl {
         Ok(self.sources.lock().user_file()?.users.clone())
     }
 
-    /// Whether an account or a user has this name.
+    /// Whether a plain account or a user has this name.
     #[doc(hidden)]
     #[must_use]
     pub fn has_account(&self, name: &str) -> bool {

@@ -69,10 +69,10 @@ pub enum Requirement {
     Cluster(AccessLevel),
     /// Each topic and group in the body.
     Body(AccessLevel),
-    /// The original topic of each message, even if the message is stored in a retry or other internal topic. The broker
-    /// checks this after reading the message.
+    /// The original topic of each message, even if the message is stored in a retry topic or an internal topic. The
+    /// broker checks this after reading the message.
     Message(AccessLevel),
-    /// The topic and group of each entry of the answer. The handler omits the entries that the caller may not see.
+    /// The topic and group of each item that the answer lists. The handler omits those that the caller may not see.
     Entries(AccessLevel),
     /// The cluster, but only to see other accounts' clients or quotas. A caller without this level gets an answer that
     /// omits them.

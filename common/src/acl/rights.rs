@@ -100,8 +100,8 @@ impl Rights {
     /// waits in an internal topic, its destination topic counts instead. A retry or dead letter also needs a right on
     /// its original topic.
     ///
-    /// The message's properties name the destination and the original topic. A sender can set any property, so these
-    /// two are read only from messages in internal, retry and dead-letter topics, where brokers and consumers set them.
+    /// Two properties of the message name the destination and the original topic. A sender can set any property, so
+    /// these two are trusted only in internal, retry and dead-letter topics, where brokers and consumers set them.
     pub fn on_message<'m>(
         &self,
         level: AccessLevel,
@@ -112,27 +112,27 @@ impl Rights {
         if is_internal_topic(topic) {
             topic = properties.get(property::REAL_TOPIC).unwrap_or(topic);
         }
-        // The property `RETRY_TOPIC` names the original topic. An orderly Java consumer sends its own retries, which
-        // have `RECONSUME_TIME`, and omits the namespace from `RETRY_TOPIC`. But its rights are on the topic's full
-        // name, so also try the name with the namespace added.
-        let is_allowed_in_namespace = |origin: &str| {
-            let full = name::with_namespace(origin, name::namespace_of(topic));
+        // The property `RETRY_TOPIC` names the original topic. An orderly Java consumer sends its retries itself, and
+        // leaves the namespace out of that name, although its rights are on the full name. Such a retry has the
+        // property `RECONSUME_TIME`. If the caller has the right on the full name, none is needed on the short name.
+        let is_allowed_in_namespace = |original: &str| {
+            let full = name::with_namespace(original, name::namespace_of(topic));
             properties.get(property::RECONSUME_TIME).is_some()
                 && self.allows([level.on_topic(&full)])
         };
         let original_topic = is_retry_or_dlq_topic(topic)
             .then(|| properties.get(property::RETRY_TOPIC))
             .flatten()
-            .filter(|origin| !is_allowed_in_namespace(origin));
+            .filter(|original| !is_allowed_in_namespace(original));
         // A dead letter whose properties had no room for `RETRY_TOPIC` may come from any topic, so it needs an admin.
-        let is_origin_unknown = topic.starts_with(name::DLQ_PREFIX)
+        let is_original_unknown = topic.starts_with(name::DLQ_PREFIX)
             && properties.as_bytes().len() > MAX_PROPERTIES_LEN - MAX_RETRY_TOPIC_PROPERTY_LEN
             && properties.get(property::RETRY_TOPIC).is_none();
         [topic]
             .into_iter()
             .chain(original_topic)
             .map(move |topic| level.on_topic(topic))
-            .chain(is_origin_unknown.then_some(Right::ADMIN))
+            .chain(is_original_unknown.then_some(Right::ADMIN))
     }
 
     /// How many of `messages`, counted from the first, the caller may consume. Counting stops at a forbidden message,
@@ -173,7 +173,7 @@ impl Rights {
         std::future::pending().await
     }
 
-    /// Checks the rights on all topics and groups that a request names in its fields and in its body.
+    /// Checks the rights that a request needs on the cluster, and on the topics and groups in its fields and its body.
     ///
     /// # Errors
     /// As [`Rights::require`].

@@ -68,8 +68,8 @@ impl Exemptions {
 }
 
 /// The request codes that a proxy sends to brokers to serve a gRPC request. Exempting a gRPC request exempts these
-/// codes. The broker cannot let the proxy name the gRPC call instead, because any client could pose as a proxy and name
-/// an exempt call.
+/// codes. The broker does not ask the proxy which gRPC request it serves, because any client could pose as a proxy and
+/// name an exempt one.
 fn codes_for_grpc_request(message: &str) -> Option<&'static [i32]> {
     Some(match message.strip_prefix("apache.rocketmq.v2.")? {
         "QueryRouteRequest" | "QueryAssignmentRequest" => &[request::DESCRIBE_FOR_SDK],

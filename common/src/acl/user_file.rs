@@ -4,8 +4,8 @@
 //! The file may be a local copy of the users in the catalog or on the master. A copy from the catalog records its
 //! `origin`: the catalog version, and a digest by which edits by hand are detected.
 //!
-//! The "active" users are those in memory, against which requests are checked. After startup, they change in three
-//! ways:
+//! The *active* users are those in force: they are in memory, and requests are checked against them. After startup,
+//! they change in three ways:
 //!
 //! - An admin request changes them: `save_or_revoke_in_memory`.
 //! - The master or the catalog sends all users: `replace_users`.
@@ -40,8 +40,8 @@ const MAX_LEN: usize = 8 << 20;
 /// restricted when the file has reached `MAX_LEN`. A change that adds no user, entry or address is never refused for
 /// size.
 const MAX_LEN_WITH_DENIALS: usize = 12 << 20;
-/// Parser limits without a cap on the number of JSON values. Saving a handwritten file adds the members that it omits.
-/// The saved file could then exceed a cap, and become unreadable.
+/// Parser limits without a cap on the number of JSON values. A handwritten file may omit optional members, which are
+/// added when it is saved. With a cap, the saved file could become unreadable.
 const FILE_LIMITS: Limits = Limits {
     nodes: usize::MAX,
     ..Limits::LARGE
@@ -56,8 +56,8 @@ pub(super) struct UserFile {
     pub(super) load_error: Option<String>,
     unsaved: Option<UnsavedRevocations>,
     /// Whether this is the only server that writes the file. If so, any other change was made by an operator. This is
-    /// `false` for a filter server, which reads its broker's file, and for a master that may share the file with other
-    /// masters.
+    /// `false` for a filter server, which reads its broker's file, and for a master whose file lies outside its store,
+    /// where other masters may use it too.
     is_only_writer: bool,
 }
 
@@ -119,7 +119,8 @@ impl UserFile {
             Ok(mut users) => {
                 // Keep the names in `migrated`, since the new file may lack them.
                 users.migrated.extend(self.users.migrated.iter().cloned());
-                // A handwritten file has no origin. Treat it as an edited copy from the current catalog.
+                // A handwritten file has no origin. It inherits that of the active users, so that its differences from
+                // the catalog are recognised as edits.
                 if users.origin.is_none() {
                     users.origin = self
                         .users
@@ -156,15 +157,14 @@ impl UserFile {
         let Some(active_version) = self.users.catalog_version() else {
             return false;
         };
-        // Another broker that shares this file may make two changes that must not count as a rollback. It may replace
-        // hand-edited users with the catalog's users (first arm). It may also switch to a rebuilt catalog, which has a
-        // new id (third arm).
         let is_older = match from_file.catalog_version() {
+            // Another broker that shares the file may replace hand-edited users with those of the catalog.
             _ if !self.is_only_writer && self.users.are_edited() => false,
             Some(version) if version.id == active_version.id => {
                 version.revision < active_version.revision
             }
-            // The file comes from a different catalog.
+            // The file comes from a different catalog. That is accepted only for a shared file, because another broker
+            // may have switched to a rebuilt catalog.
             Some(_) => self.is_only_writer,
             None => true,
         };
@@ -175,8 +175,8 @@ impl UserFile {
         is_older && !from_file.has_same_users(&self.users) && !(is_handwritten() && only_revokes())
     }
 
-    /// Keeps the active users, and records why the file is ignored. Returns `Reloaded` the first time, so that watchers
-    /// of the rules are notified.
+    /// Keeps the active users, and records why the file is ignored. Returns `Reloaded` the first time, although no user
+    /// has changed, so that a slave that watches the rules wakes up and rewrites the file.
     fn refuse_rollback(&mut self) -> Poll {
         let load_error = format!(
             "{} is older than the users in force, or not of their catalog, so it does not count. The broker writes it \
@@ -210,6 +210,7 @@ impl UserFile {
         let Some(cause) = failure else {
             return Ok(());
         };
+        // Unless revocations are unsaved, the active users are the file's last valid content.
         let differs_from_file = self.unsaved.is_some() || users != *self.users;
         if !(differs_from_file && users.grant_no_more_than(&self.users)) {
             return Err(cause);
@@ -383,7 +384,8 @@ impl Users {
     /// The hash is stored, and compared between brokers. It covers the `Debug` output of `Decision`, `Actions` and
     /// `Network`, so the names in these types must not change.
     pub fn digest(&self) -> String {
-        // Avoid encoding JSON, which allocates for each entry: producers wait while a slave computes this hash.
+        // A slave computes this hash before it acknowledges more of the log, so sends may be waiting. JSON would be too
+        // slow here, because encoding it allocates for each entry.
         let mut content = String::new();
         for (name, user) in &self.by_name {
             let _ = writeln!(

@@ -193,7 +193,8 @@ impl Users {
         Ok(())
     }
 
-    /// Removes a user's entry for `resource`, or all entries if no resource is given (request 3008).
+    /// Removes the entries for `resource` from one of a user's policies, or empties both policies if no resource is
+    /// given (request 3008).
     pub fn delete_acl(
         &mut self,
         subject: &str,
