@@ -51,7 +51,7 @@ pub struct Options {
 }
 
 impl Options {
-    /// The sources of configuration: first the file, then the environment, then these options.
+    /// The sources of configuration. These options override the environment, which overrides the file.
     ///
     /// # Errors
     /// An option has a wrong value.
@@ -98,8 +98,8 @@ impl Options {
         true
     }
 
-    /// Handles `-t` (test the configuration): prints the warnings, and runs the server's own `check`, which must write
-    /// nothing.
+    /// Handles `-t` (test the configuration): prints the warnings, and runs the server's own `check`, which must change
+    /// no file.
     ///
     /// # Errors
     /// The error of `check`, or a message that the configuration file sets no key of this program.

@@ -48,8 +48,8 @@ enum Line {
     Entry {
         /// All lines of the entry, with their line ends.
         raw: String,
-        /// The length of the text before the value in `raw`. `None` unless the key and its `=` or `:` are on the first
-        /// line.
+        /// The length of the text before the value in `raw`. `set` keeps that text. `None` unless the key and its `=`
+        /// or `:` are on the first line.
         prefix_len: Option<usize>,
         key: String,
         value: String,
@@ -138,7 +138,7 @@ impl PropertiesFile {
         self.lines.len() < before
     }
 
-    /// The content of the file. Unless something was changed, it equals what was parsed.
+    /// The content of the file, with the changes made to it.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
         let mark = if self.byte_order_mark {
@@ -163,9 +163,8 @@ impl PropertiesFile {
     fn append(&mut self, key: &str, value: &str) {
         let newline = self.newline();
         if let Some(Line::Other(raw) | Line::Entry { raw, .. }) = self.lines.last_mut() {
-            // Make sure that the new entry starts on a line of its own. If the last line ends in a continuation
-            // backslash, the entry would be joined to it. So if a line end follows the backslash, add an empty line. If
-            // none follows, remove the backslash.
+            // A continuation backslash on the last line would join the new entry to that line. Give the backslash an
+            // empty line to join instead, or remove it if it is the last character of the file.
             let has_continuation = ends_with_continuation(raw);
             if raw.ends_with(['\n', '\r']) {
                 if has_continuation {
@@ -182,10 +181,10 @@ impl PropertiesFile {
         self.lines.push(entry);
     }
 
-    /// `raw` is the text before the value.
+    /// `raw` must hold the escaped key and its separator. The value is appended to it.
     fn new_entry_line(&self, mut raw: String, key: &str, value: &str, line: usize) -> Line {
         let prefix_len = Some(raw.len());
-        escape_into(&mut raw, value, true);
+        escape_value(&mut raw, value, true);
         raw.push_str(self.newline());
         Line::Entry {
             raw,
@@ -211,7 +210,7 @@ impl Line {
 /// would otherwise be parsed differently.
 pub fn append_pair(out: &mut String, key: &str, value: &str) {
     out.push_str(&escaped_key_prefix(key, false));
-    escape_into(out, value, false);
+    escape_value(out, value, false);
     out.push('\n');
 }
 
@@ -229,8 +228,8 @@ fn escaped_key_prefix(key: &str, ascii_only: bool) -> String {
     out + "="
 }
 
-/// Appends an escaped value. Spaces are escaped only at its start, where a parser would skip them.
-fn escape_into(out: &mut String, value: &str, ascii_only: bool) {
+/// Spaces are escaped only at the start of the value, where a parser would skip them.
+fn escape_value(out: &mut String, value: &str, ascii_only: bool) {
     let mut leading = true;
     for c in value.chars() {
         leading &= c == ' ';
@@ -286,7 +285,7 @@ fn is_continued(content: &str) -> bool {
     content.bytes().rev().take_while(|&b| b == b'\\').count() % 2 == 1
 }
 
-/// Whether the last line ends in a backslash that joins the next line to it.
+/// As `is_continued`, for the whole text of a `Line`, which may span several lines. A comment is never continued.
 fn ends_with_continuation(raw: &str) -> bool {
     let comment = raw.trim_start_matches(is_blank).starts_with(['#', '!']);
     !comment
@@ -310,9 +309,10 @@ fn parse_lines(text: &str) -> Result<Vec<Line>, PropertiesError> {
         let indent = content.len() - trimmed.len();
         let mut raw = first_raw.to_owned();
         let mut logical = trimmed.to_owned();
-        let mut last = trimmed;
+        let mut latest_line = trimmed;
+        // How much of `logical` comes from the entry's first line.
         let mut first_line_len = logical.len();
-        while is_continued(last) {
+        while is_continued(latest_line) {
             logical.pop();
             first_line_len = first_line_len.min(logical.len());
             let Some(&(content, following_raw)) = physical.get(next) else {
@@ -320,8 +320,8 @@ fn parse_lines(text: &str) -> Result<Vec<Line>, PropertiesError> {
             };
             next += 1;
             raw.push_str(following_raw);
-            last = content.trim_start_matches(is_blank);
-            logical.push_str(last);
+            latest_line = content.trim_start_matches(is_blank);
+            logical.push_str(latest_line);
         }
         if logical.is_empty() {
             lines.push(Line::Other(raw));

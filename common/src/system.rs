@@ -56,8 +56,8 @@ pub fn allocate(file: &File, offset: u64, len: u64) -> io::Result<bool> {
             len,
         ))
     });
-    // The fallback only extends the file. On a copy-on-write file system, such as macOS's APFS, preallocated blocks
-    // would not help a later write.
+    // The fallback only extends the file, and reports success. On a copy-on-write file system, such as macOS's APFS,
+    // preallocated blocks would not help a later write.
     let end = offset.saturating_add(len);
     if file.metadata()?.len() < end {
         file.set_len(end)?;
@@ -163,7 +163,7 @@ pub fn expect_sequential_reads(file: &File) {
 pub fn sync_below(folder: &Path) -> io::Result<()> {
     on_linux!({ Ok(rustix::fs::syncfs(File::open(folder)?)?) });
     fsync_recursively(folder)?;
-    // On macOS this empties the cache of the drive, once for all files.
+    // On macOS, plain fsync leaves the data in the drive's cache. This flushes that cache once, for all files.
     File::open(folder)?.sync_all()
 }
 

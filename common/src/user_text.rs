@@ -73,8 +73,8 @@ pub fn reader(input: impl Read + 'static) -> io::Result<Box<dyn BufRead>> {
     Ok(Box::new(input))
 }
 
-/// Detects UTF-16, and returns the function that decodes a code unit in its byte order. A text counts as UTF-16 if it
-/// starts with a byte order mark. Some programs omit the mark, so two ASCII characters in UTF-16 count too.
+/// Detects UTF-16, and returns the function that decodes a code unit in its byte order. The text must start with a byte
+/// order mark or, since some programs omit the mark, with two ASCII characters in UTF-16.
 fn detect_utf_16(start: &[u8]) -> Option<fn([u8; 2]) -> u16> {
     match start {
         [0xff, 0xfe, ..] => Some(u16::from_le_bytes),

@@ -14,14 +14,14 @@ use parking_lot::Mutex;
 use crate::evaluator::{Evaluator, FilterCode};
 use crate::statistics::{BatchCounts, Statistics};
 
-/// The initial and the maximum backoff. It doubles with each timeout.
+/// The initial and the maximum backoff. It doubles with each timeout or failed start.
 const BACKOFF_RANGE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 /// A filter counts as fast after this many consecutive batches that each took less than this time.
 const FAST_THRESHOLD: (u32, Duration) = (16, Duration::from_micros(500));
 /// After this many consecutive failures, a filter is reported as failing.
 const FAILING_THRESHOLD: u64 = 20;
-/// A queue counts as blocked for this long after a second pull has failed at the same message. Consumers retry within
-/// seconds, so a lasting block is always noticed.
+/// When consecutive pulls fail at the same message, the filter is reported as failing for this long after the last one.
+/// Consumers retry within seconds, so the report lasts as long as that message blocks its queue.
 const BLOCKED_WINDOW: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -67,6 +67,7 @@ pub(crate) struct ActiveFilter {
     /// The last failure in each queue, by queue id.
     failed_messages: Mutex<HashMap<i32, FailedMessage>>,
     fast_streak: AtomicU32,
+    /// Measured in the last batch.
     evaluated_per_kept: AtomicU32,
 }
 
@@ -154,7 +155,7 @@ impl ActiveFilter {
         *self.back_off.lock() = BackOff::default();
     }
 
-    /// `failed_offset` is the queue offset at which the batch failed, if it did.
+    /// Remembers for `blocks_a_queue` at which queue offset the batch failed, if it did.
     pub(crate) fn record_batch_end(&self, queue_id: i32, failed_offset: Option<i64>) {
         let mut failed_messages = self.failed_messages.lock();
         let before = failed_messages.remove(&queue_id);
@@ -201,7 +202,7 @@ impl ActiveFilter {
     }
 
     /// Whether the recent batches were all fast, so that the filter may run inline on the connection's async task
-    /// instead of on a filter thread.
+    /// instead of on the thread pool.
     pub(crate) fn is_fast(&self) -> bool {
         self.fast_streak.load(Ordering::Relaxed) >= FAST_THRESHOLD.0
     }

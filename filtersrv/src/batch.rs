@@ -4,8 +4,8 @@
 //!
 //! Filters normally run on a limited pool of blocking threads. But handing a batch to another thread and back takes
 //! many times longer than an ordinary filter needs. So a filter that has been fast runs inline on the connection's
-//! task, with a time limit so short that other connections do not notice. If a batch exceeds that limit, its remaining
-//! messages and the filter's next batches run on the pool.
+//! task, with a time limit so short that other connections do not notice. A batch that reaches that limit ends early,
+//! and the filter's next batches run on the pool.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -64,10 +64,10 @@ pub(crate) struct BatchResult {
     pub(crate) kept: Vec<Bytes>,
     /// One character for each decided message: `1` if it is kept and `0` if not.
     pub(crate) verdicts: String,
-    /// Counts the values in messages that had the wrong type for a `WHERE` expression. Empty for a WebAssembly module.
+    /// Counts the values whose type did not fit a `WHERE` expression. Empty for a WebAssembly module.
     pub(crate) mismatches: MismatchCounter,
     pub(crate) end: BatchEnd,
-    /// Whether the batch has decided a message or has failed. False only if all its messages are undecided.
+    /// False if all messages are undecided. An inline batch is then repeated on the pool at once.
     has_outcome: bool,
 }
 
@@ -79,14 +79,14 @@ pub(crate) struct BatchRunner {
 }
 
 impl BatchRunner {
-    /// Runs up to `threads` batches at the same time, each for up to `budget`.
-    pub(crate) fn new(threads: usize, policy: ErrorPolicy, budget: Duration) -> Self {
+    /// Runs up to `threads` batches at the same time, each for up to `time_per_batch`.
+    pub(crate) fn new(threads: usize, policy: ErrorPolicy, time_per_batch: Duration) -> Self {
         Self {
             threads: Arc::new(Semaphore::new(threads)),
             policy,
             limits: TimeLimits {
                 message: None,
-                batch: budget,
+                batch: time_per_batch,
             },
         }
     }
@@ -171,7 +171,7 @@ fn run_batch(
     policy: ErrorPolicy,
     limits: TimeLimits,
 ) -> BatchResult {
-    let begin = Instant::now();
+    let started_at = Instant::now();
     let mut progress = BatchProgress {
         body,
         kept: Vec::new(),
@@ -181,13 +181,14 @@ fn run_batch(
         mismatches: MismatchCounter::default(),
     };
     let end = evaluate_records(filter, slot, &mut progress, policy, limits);
-    filter.record_duration(begin.elapsed());
+    filter.record_duration(started_at.elapsed());
     filter.record_selectivity(
         max_kept - progress.remaining,
         progress.verdicts.len() as u64,
     );
     // Drop a spent instance now, because it may hold much memory after a large body.
     slot.take_if(|instance| instance.is_spent());
+    // `received` counts the messages that were kept, were dropped or have failed.
     let has_outcome = progress.counts.received() > 0 || !matches!(end, BatchEnd::Undecided(_));
     if has_outcome && let Some(Ok(first)) = split_records(body.clone()).next() {
         let failed = if let BatchEnd::Failed { offset, .. } = end {
@@ -216,7 +217,7 @@ fn evaluate_records(
     policy: ErrorPolicy,
     limits: TimeLimits,
 ) -> BatchEnd {
-    let begin = Instant::now();
+    let started_at = Instant::now();
     let mut records = split_records(progress.body.clone());
     let mut position = 0;
     let mut next_offset = None;
@@ -232,7 +233,7 @@ fn evaluate_records(
             }
         };
         // The batch's time limit applies only after the first message, so that every batch makes progress.
-        if progress.counts.received() > 0 && begin.elapsed() >= limits.batch {
+        if progress.counts.received() > 0 && started_at.elapsed() >= limits.batch {
             return BatchEnd::Undecided(offset);
         }
         let mut evaluator = match filter.evaluator(slot, limits.message) {
@@ -241,7 +242,8 @@ fn evaluate_records(
         };
         let mut message_start = Instant::now();
         while let Some(Ok(view)) = &next {
-            if progress.counts.received() > 0 && message_start.duration_since(begin) >= limits.batch
+            if progress.counts.received() > 0
+                && message_start.duration_since(started_at) >= limits.batch
             {
                 return BatchEnd::Undecided(view.queue_offset());
             }

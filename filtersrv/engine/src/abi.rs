@@ -5,7 +5,7 @@
 //! which copy the parts of the message that it needs into its memory.
 //!
 //! Selectors and imports may be added within ABI 1. That is safe, because an older server refuses a module with an
-//! unknown import, and names that import. Changing the meaning of an existing selector or import needs a new `MARKER`.
+//! unknown import, and names that import. Changing the meaning of an existing selector or import needs a new version.
 
 use std::ops::Range;
 
@@ -30,7 +30,7 @@ pub const HOST: &str = "minimq";
 pub const ABORT: (&str, &str) = ("env", "abort");
 
 /// The functions of the host: name, number of `i32` parameters, and whether they return an `i32`. A negative result is
-/// an error code, such as `ABSENT`. Below, `name`, `out` and `line` are pointers into the guest's memory.
+/// an error code, such as `ABSENT`. The arguments `name`, `out` and `line` point into the guest's memory.
 ///
 /// - `property(name, name_len, out, capacity)` copies at most `capacity` bytes of a value, and returns its whole
 ///   length.

@@ -31,8 +31,7 @@ pub(crate) fn merge_segments(module: &[u8]) -> Option<Vec<u8>> {
                 return Some(merged);
             }
             other => {
-                // A section's range omits the section's own header, so `section_start` is taken from the end of the
-                // section before.
+                // The data section's range omits its header, so remember where the section before it ends.
                 section_start = other
                     .as_section()
                     .map_or(section_start, |(_, range)| range.end)

@@ -15,8 +15,8 @@ const MAX_BUFFERED_LINES: usize = 20;
 pub struct Deployment {
     parameters: BTreeMap<String, String>,
     lines: Mutex<VecDeque<String>>,
-    /// Set only during a test run of the filter, to record which parameters the filter reads and what it logs. Log
-    /// lines then go to the observer, and not to `Deployment::log` or the server's log.
+    /// Set only when `mqadmin` tests the filter, to record which parameters it reads and what it logs. Log lines then
+    /// go to the observer, and not to `Deployment::log` or the server's log.
     pub(crate) observer: Option<Arc<Observer>>,
 }
 

@@ -120,7 +120,7 @@ impl Signatures {
             values: results,
             is_loop: false,
         }];
-        let (mut effort, mut loop_depth, mut blocks, mut local_uses) = (locals, 0, 1, 0);
+        let (mut effort, mut loop_depth, mut basic_blocks, mut local_uses) = (locals, 0, 1, 0);
         for operator in body.get_operators_reader()? {
             let branch_values = |depth: u32| {
                 let position = labels.len().checked_sub(depth as usize + 1);
@@ -140,7 +140,7 @@ impl Signatures {
                 }
                 Operator::CallIndirect { type_index, .. } => call_cost(self.type_arity(type_index)),
                 Operator::Block { blockty } | Operator::If { blockty } => {
-                    blocks += 1;
+                    basic_blocks += 1;
                     let arity = self.block_arity(blockty);
                     labels.push(Label {
                         values: arity.1,
@@ -149,7 +149,7 @@ impl Signatures {
                     arity.0 + arity.1
                 }
                 Operator::Loop { blockty } => {
-                    (blocks, loop_depth) = (blocks + 1, loop_depth + 1);
+                    (basic_blocks, loop_depth) = (basic_blocks + 1, loop_depth + 1);
                     let arity = self.block_arity(blockty);
                     // A branch to a loop passes the loop's parameters, whereas a branch to any other block passes that
                     // block's results.
@@ -166,15 +166,15 @@ impl Signatures {
                     0
                 }
                 Operator::Else => {
-                    blocks += 1;
+                    basic_blocks += 1;
                     0
                 }
                 Operator::Br { relative_depth } | Operator::BrIf { relative_depth } => {
-                    blocks += 1;
+                    basic_blocks += 1;
                     branch_values(relative_depth)
                 }
                 Operator::BrTable { targets } => {
-                    blocks += 1;
+                    basic_blocks += 1;
                     let each = 1 + branch_values(targets.default());
                     u64::from(targets.len()) * each
                 }
@@ -187,7 +187,7 @@ impl Signatures {
         }
         // Where control flow merges, the compiler may need a phi node for each local that is used. So add one unit for
         // every 16 combinations of such a local and a basic block.
-        Ok(effort + locals.min(local_uses) * blocks / 16)
+        Ok(effort + locals.min(local_uses) * basic_blocks / 16)
     }
 }
 

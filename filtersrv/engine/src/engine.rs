@@ -121,14 +121,14 @@ impl Engine {
             log_limit: Arc::new(LogLimit::default()),
             engine: self.shared.clone(),
         });
-        let has_parameters = module
+        let uses_parameters = module
             .imports()
             .any(|import| abi::reads_parameters(import.name()));
         if let Err(start_error) = Instance::start(&filter, FilterContext::default(), None) {
             match start_error.error {
                 // The test instance has no parameters, so a filter that reads them may rightly refuse to start.
-                InstanceError::Start(Failure::Guest(_) | Failure::Aborted(_)) if has_parameters => {
-                }
+                InstanceError::Start(Failure::Guest(_) | Failure::Aborted(_))
+                    if uses_parameters => {}
                 InstanceError::TooMany(_) => {
                     return Err(CompileError::Busy(start_error.to_string()));
                 }

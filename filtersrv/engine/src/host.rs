@@ -26,11 +26,11 @@ use crate::property_index::PropertyIndex;
 use crate::time_limit::TimeLimit;
 
 const MAX_LOG_LINES_PER_SECOND: u32 = 10;
-/// A filter gets more time for a large message: each time it has read this many bytes of the body, the base time limit
-/// is added once more.
+/// A filter gets more time for a large message: each time it has read this many bytes of the body, it gets another
+/// `EngineConfig::message_timeout`.
 const BODY_BYTES_PER_TIME_STEP: usize = 64 << 10;
-/// The memory limit grows in the same way, once for every this many bytes. Parsing needs much memory: a tree of small
-/// JSON objects takes 50 times the size of its text.
+/// Each time a filter has read this many bytes of the body, it may use another `EngineConfig::max_memory`. Parsing
+/// needs much memory: a tree of small JSON objects takes 50 times the size of its text.
 const BODY_BYTES_PER_MEMORY_STEP: usize = 256 << 10;
 
 /// Rate limit for a filter's log lines, shared by all its instances. Holds the start of the current one-second window,
@@ -60,10 +60,11 @@ pub(crate) struct Host {
     /// `None` for a consumer's upload.
     pub(crate) deployment: Option<Arc<Deployment>>,
     message: Option<MessageView<Bytes>>,
-    /// How many bytes of the body the filter has copied, capped at the body's length.
+    /// How many bytes of the body the filter has copied. Capped at the body's length, so that reading the body again
+    /// does not raise the limits further.
     body_bytes_read: usize,
-    /// Whether the time limit grows with `body_bytes_read`. The engine's default limit does, but a limit that the
-    /// caller has set stays fixed.
+    /// Whether the time limit grows with `body_bytes_read`. The engine's limit for a message does, but one given to
+    /// `Instance::batch_within` stays fixed.
     pub(crate) time_limit_scales: bool,
     pub(crate) panic_text: Option<String>,
     /// The filter's explanation of the error that it returns.
@@ -218,8 +219,8 @@ impl MemoryLimit {
 
 pub(crate) struct Limits {
     pub(crate) reservation: Reservation,
-    /// Set when the budget granted memory but allocating it failed. The instance must then give that amount back to the
-    /// budget.
+    /// Set when memory was added to `reservation` but could not be allocated. The instance must then shrink
+    /// `reservation` again.
     pub(crate) grow_failed: bool,
     /// The limit that refused a request for more memory, if any.
     pub(crate) refused_by: Option<MemoryLimit>,
@@ -439,9 +440,8 @@ fn log(host: &mut Host, level: i32, bytes: &[u8]) {
         return;
     }
     let line = String::from_utf8_lossy(bytes.get(..abi::MAX_TEXT).unwrap_or(bytes));
-    // The debug format escapes control characters, so a filter cannot forge further lines or send commands to a
-    // terminal.
     let (topic, group) = (&*host.context.topic, &*host.context.group);
+    // `{line:?}` escapes control characters, so a filter cannot forge further lines or send commands to a terminal.
     if let Some(deployment) = &host.deployment {
         let level = abi::level_name(level);
         deployment.log(format!("{level} {line:?}"));
@@ -475,6 +475,7 @@ fn abort(memory: &[u8], message: i32, file: i32, line: i32, column: i32) -> Fail
     Failure::Aborted(format!("{text} ({file}:{line}:{column})"))
 }
 
+/// Defines the import `function`, and its variants with the suffixes `_i64` and `_f64`.
 fn link_lookup(linker: &mut Linker<Host>, function: &str, lookup: Lookup) -> wasmtime::Result<()> {
     linker.func_wrap(
         abi::HOST,

@@ -25,8 +25,8 @@ pub struct Instance {
     store: Store<Host>,
     filter_export: TypedFunc<(), i32>,
     compiled: Arc<Filter>,
-    /// The instance is replaced when its memory exceeds this size: half of the memory limit, or the initial size if
-    /// that is larger.
+    /// WebAssembly memory never shrinks, so the instance is replaced when its memory exceeds this size: half of the
+    /// memory limit, or the initial size if that is larger.
     recycle_threshold: usize,
     spent: bool,
 }
@@ -49,14 +49,15 @@ impl Instance {
         host.deployment = deployment;
         let mut store = Store::new(&engine.wasm, host);
         store.limiter(|host| &mut host.limits);
-        // Wasmtime calls this when the deadline that was set for the call has passed.
+        // A call's deadline is counted in ticks of the engine's timer, `ticker`. When it has passed, this callback
+        // extends it, or stops the call if its CPU time is used up.
         store.epoch_deadline_callback(|mut store| {
             let more_ticks = store.data_mut().time.check();
             Ok(more_ticks.map_or(UpdateDeadline::Interrupt, UpdateDeadline::Continue))
         });
         let ticks = store.data_mut().time.begin_call();
         store.set_epoch_deadline(ticks);
-        // The deadline is enforced only while this guard keeps the engine's timer running.
+        // The deadline is enforced only while this guard keeps the timer running.
         let _ticker_guard = engine.ticker.keep_ticking();
         let filter = initialise(compiled, &mut store);
         store.data_mut().end_call();
@@ -89,8 +90,8 @@ impl Instance {
         self.store.data().limits.reservation.memory()
     }
 
-    /// Whether this instance must be replaced before the next message: it has failed, or its memory has grown beyond
-    /// half of the limit.
+    /// Whether this instance must be replaced before the next message: it has failed, or its memory has grown and is
+    /// above half of the limit.
     pub fn is_spent(&self) -> bool {
         self.spent
     }
@@ -178,6 +179,7 @@ impl<'i> Batch<'i> {
     pub(crate) fn run_with_retry(&mut self, message: &MessageView<Bytes>) -> Result<bool, Failure> {
         let verdict = self.run(message);
         let host = self.instance.store.data();
+        // `time_limit_scales` is true only under the engine's limit, not under that of `batch_within`.
         if !(host.time_limit_scales && matches!(verdict, Err(Failure::TimedOut(_)))) {
             return verdict;
         }
@@ -240,11 +242,11 @@ fn classify_failure(error: &wasmtime::Error, host: &mut Host) -> Failure {
     if let Some(failure) = error.downcast_ref::<Failure>() {
         return failure.clone();
     }
-    let denied_growth = host.limits.refused_by.map(|limit| limit.refusal_text());
+    let memory_refusal = host.limits.refused_by.map(|limit| limit.refusal_text());
     match (
         error.downcast_ref::<Trap>(),
         host.panic_text.take(),
-        denied_growth,
+        memory_refusal,
     ) {
         (Some(Trap::Interrupt), ..) => Failure::TimedOut(host.time.allowed()),
         (_, Some(text), Some(refusal)) => Failure::Aborted(format!("{text}, after {refusal}")),
@@ -267,6 +269,6 @@ impl Filter {
         context: FilterContext,
         deployment: Option<Arc<Deployment>>,
     ) -> Result<Instance, InstanceError> {
-        Instance::start(self, context, deployment).map_err(|refusal| refusal.error)
+        Instance::start(self, context, deployment).map_err(|explained| explained.error)
     }
 }

@@ -1,4 +1,4 @@
-//! Validates an upload before it is compiled. An error names the first problem.
+//! Converts an upload to the binary form, and validates it before it is compiled. An error names the first problem.
 
 use base64::Engine as _;
 use base64::alphabet;
@@ -138,7 +138,7 @@ fn refused_feature_error(module: &[u8]) -> Option<CompileError> {
         .map(|(feature, _)| CompileError::Feature { feature })
 }
 
-/// Checks the limits that keep the compile time short, because compiling cannot be interrupted.
+/// Checks the size limits. Most of them keep the compile time short, because compiling cannot be interrupted.
 fn check_limits(module: &[u8], config: &EngineConfig) -> Result<(), CompileError> {
     for payload in Parser::new(0).parse_all(module) {
         match payload.map_err(|error| invalid(&error))? {

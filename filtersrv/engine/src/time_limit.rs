@@ -1,9 +1,9 @@
 //! Enforces the time limit of a filter. Only the filter's own CPU time counts, so that a filter does not fail just
 //! because the machine is busy.
 //!
-//! Wasmtime interrupts a call after a given number of ticks (its "epochs", 1 ms of wall-clock time each). Only then is
-//! the thread's CPU time read; if the call has time left, it is granted more ticks. A call that finishes before its
-//! first interruption never reads the clock.
+//! Wasmtime pauses a call for a *check* after a given number of ticks (its "epochs", 1 ms of wall-clock time each). The
+//! check reads the thread's CPU time, and grants more ticks if the call has time left. A call that finishes before its
+//! first check never reads the clock.
 
 use std::time::{Duration, Instant};
 
@@ -29,11 +29,11 @@ pub(crate) struct TimeLimit {
     /// The current call may use this multiple of `limit`. The host raises it as the filter reads a large body.
     pub(crate) multiplier: u32,
     limit_ticks: u64,
-    /// When measuring started, which may be several calls ago.
+    /// When `begin` ran, which may be several calls ago.
     started_at: Instant,
+    /// The thread's CPU time at `begin`, plus the time that `exclude` has measured since.
     cpu_at_start: Duration,
-    /// The wall-clock time granted to the current call so far. At its next check, the call will have run at least this
-    /// long.
+    /// By its next check, the current call will have run at least this long in wall-clock time.
     min_call_duration: Duration,
     /// The thread's CPU time at the current call's first `check`.
     cpu_at_first_check: Option<Duration>,
@@ -84,10 +84,10 @@ impl TimeLimit {
         }
     }
 
-    /// The calculation of `check`. CPU time is not read when a call begins, so the call's usage must be estimated. To
-    /// never stop a filter too early, the estimate is the larger of two lower bounds:
+    /// The calculation of `check`. CPU time is not read when a call begins, so the call's usage must be estimated. The
+    /// estimate is a lower bound, so that no filter is stopped too early. It is the larger of:
     ///
-    /// - the CPU time since measuring started, minus the most that earlier calls can have used;
+    /// - the CPU time since `begin`, minus the most that earlier calls can have used;
     /// - the CPU time since this call's first check.
     ///
     /// For example, the limit is 10 ms, and a call is first checked 50 ms after `begin`. It has run for at least 10 ms,

@@ -32,19 +32,19 @@ fn checked(code: i32) -> Result<usize, Error> {
     usize::try_from(code).map_err(|_| Error::from_code(code))
 }
 
-fn read_text(ask: impl Fn(*mut u8, usize) -> i32) -> Result<String, Error> {
+fn read_text(copy_into: impl Fn(*mut u8, usize) -> i32) -> Result<String, Error> {
     let mut bytes: Vec<u8> = alloc::vec![0; 128];
-    let mut length = checked(ask(bytes.as_mut_ptr(), bytes.len()))?;
+    let mut length = checked(copy_into(bytes.as_mut_ptr(), bytes.len()))?;
     if length > bytes.len() {
         bytes.resize(length, 0);
-        length = checked(ask(bytes.as_mut_ptr(), bytes.len()))?;
+        length = checked(copy_into(bytes.as_mut_ptr(), bytes.len()))?;
     }
     bytes.truncate(length);
     Ok(String::from_utf8(bytes)
         .unwrap_or_else(|e| String::from_utf8_lossy(e.as_bytes()).into_owned()))
 }
 
-/// Called by the code that `#[filter]` and `#[init]` generate.
+/// With the feature `panic-text`, passes the text of each panic to the server. `#[filter]` and `#[init]` call this.
 #[doc(hidden)]
 pub fn report_panics() {
     #[cfg(feature = "panic-text")]
@@ -52,12 +52,12 @@ pub fn report_panics() {
         extern crate std;
         static HOOK: std::sync::Once = std::sync::Once::new();
         // If a filter traps after a line of this level, the server gives the line as the reason.
-        const LAST_WORDS: i32 = -1;
+        const PANIC_TEXT: i32 = -1;
         HOOK.call_once(|| {
             std::panic::set_hook(alloc::boxed::Box::new(|panic| {
                 let text = alloc::format!("{panic}");
                 // SAFETY: the text is a live slice.
-                unsafe { host::log(LAST_WORDS, text.as_ptr(), text.len()) }
+                unsafe { host::log(PANIC_TEXT, text.as_ptr(), text.len()) }
             }));
         });
     }

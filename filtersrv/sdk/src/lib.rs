@@ -13,9 +13,9 @@
 //! assert!(!keep(&Message::new("TopicA")));
 //! ```
 //!
-//! If the crate is built as a `cdylib` for `wasm32-unknown-unknown`, the function is exported to the filter server (ABI
-//! 1). On other targets a test creates the [`Message`]. A filter must be a pure function of the message and its
-//! parameters: after a restart or a rebalance messages are filtered again, perhaps by another instance.
+//! If the crate is built as a `cdylib` for `wasm32-unknown-unknown`, the function is exported with version 1 of the
+//! filter server's ABI. On other targets a test creates the [`Message`]. A filter must be a pure function of the
+//! message and its parameters: after a restart or a rebalance messages are filtered again, perhaps by another instance.
 //!
 //! # Errors
 //!
@@ -217,7 +217,7 @@ texts! {
     tags: TAGS,
     /// The message's keys, separated by blanks.
     keys: KEYS,
-    /// The id that clients show: the unique key if there is one, otherwise the offset message id.
+    /// The id that clients show: the one that the producer gave the message, or else the offset message id.
     message_id: MESSAGE_ID,
     /// `ip:port` of the producer.
     born_host: BORN_HOST,

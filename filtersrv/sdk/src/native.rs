@@ -125,6 +125,7 @@ impl Message {
     }
 
     pub(crate) fn text(&self, which: i32) -> Result<String, Error> {
+        // The store host 127.0.0.1:10911 and the physical offset, in hexadecimal.
         let offset_id = || {
             Ok(format!(
                 "{:0>16}{:016X}",
@@ -146,6 +147,7 @@ impl Message {
 
     pub(crate) fn number(&self, which: i32) -> Result<i64, Error> {
         match which {
+            // The body's length, decompressed and as stored.
             8 | 9 => Ok(self.body.len() as i64),
             _ => self
                 .numbers
