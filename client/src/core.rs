@@ -1,6 +1,6 @@
 //! The state that all producers and consumers of one [`Client`](crate::Client) share (`MQClientInstance` of RocketMQ
-//! 4.9.8). Each producer and consumer registers here as a *member* of the client, and the application holds *handles*
-//! to that member.
+//! 4.9.8). Each producer and consumer registers here under its group's name. In this file, a *member* is such a
+//! registered producer or consumer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -41,10 +41,12 @@ pub(crate) const TRACE_GROUP_PREFIX: &str = "_INNER_TRACE_PRODUCER-";
 
 /// The interface between a consumer and the client.
 pub(crate) trait ConsumerMember: Send + Sync {
+    /// The consumer's entry in the client's heartbeats.
     fn heartbeat(&self) -> ConsumerData;
     /// The topics whose routes the consumer needs.
     fn topics(&self) -> Vec<String>;
     fn request_rebalance(&self);
+    /// The WebAssembly filters that the client must upload for this consumer.
     fn uploads(&self) -> Vec<FilterUpload>;
     fn reset_offsets(
         &self,
@@ -100,6 +102,7 @@ pub(crate) struct Core {
     /// For tasks that must not keep the client alive.
     pub(crate) weak: Weak<Core>,
     shutdown: Shutdown,
+    /// Ends the background tasks. Cancelled at the end of the shutdown, or when the client is dropped.
     pub(crate) stopping: CancellationToken,
 }
 
@@ -144,6 +147,7 @@ impl Core {
         ));
         self.spawn_until_stop(send_heartbeats(weak.clone()));
         self.spawn_until_stop(poll_lost_masters(weak.clone()));
+        // The endpoint is a URL that lists the name servers.
         if let Some(url) = self.settings.endpoint.clone() {
             self.spawn_until_stop(refresh_name_servers(
                 weak,

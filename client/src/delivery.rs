@@ -20,7 +20,7 @@ pub struct Delivery {
     shared: Arc<DeliveryInner>,
     /// How often the message has failed without being sent back to the broker.
     pub(crate) local_retries: i32,
-    /// The latest error text of the failures that `local_retries` counts.
+    /// The last error text from those failures.
     local_error: Option<Arc<str>>,
 }
 
@@ -55,7 +55,7 @@ impl Recipient {
 }
 
 impl Delivery {
-    /// `queue` is the record's queue, if the caller knows it. `min_offset` and `max_offset` are that queue's bounds at
+    /// `queue` is the message's queue, if the caller knows it. `min_offset` and `max_offset` are that queue's bounds at
     /// the time of the pull, or 0 if they are unknown.
     pub(crate) fn new(
         settings: &Settings,

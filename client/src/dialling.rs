@@ -61,7 +61,7 @@ impl Dialler {
         Err(failures.join("; ").into())
     }
 
-    /// Verifies the server's fingerprint if one is known. For a filter server, verifies its broker's fingerprint.
+    /// Verifies the server's fingerprint if one is known.
     async fn dial_directly(&self, addr: &str, mut attempt: Attempt<'_>) -> OpenResult {
         let (connection, remoting) = (attempt.dial(addr).await?, attempt.client);
         let fingerprints = &self.name_servers.fingerprints;

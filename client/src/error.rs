@@ -274,7 +274,7 @@ pub enum Error {
         /// The queue.
         queue: MessageQueue,
     },
-    /// A queue stops at a message that this client cannot read.
+    /// The consumption of a queue stops at a message that this client cannot read.
     #[error(
         "{queue} stops at offset {offset}, whose message cannot be read: {reason}; raise max_plain_body, build with \
          the feature of its compression, or pass it with seek or `mqadmin group skip`"
@@ -407,7 +407,7 @@ impl Error {
             | Error::StaleReceipt { .. }
             | Error::Interrupted { .. }
             | Error::TransactionLeftOpen { .. } => false,
-            // The offsets of other queues may have been stored.
+            // A commit that has failed for one queue may have stored the offsets of others.
             Error::CommitLost { .. } | Error::NotOwner { .. } => false,
             // A shutdown also fails calls whose request was already sent.
             Error::Closed => false,

@@ -5,7 +5,7 @@ use minimq_remoting::{CallError, SendError};
 
 use crate::error::Error;
 
-/// The class of an [`Error`]. [`Error::is_retryable`] says whether to try again.
+/// The kind of an [`Error`]. [`Error::is_retryable`] says whether to try again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ErrorKind {
@@ -35,7 +35,7 @@ pub enum ErrorKind {
 }
 
 impl Error {
-    /// The class of this error. An error that wraps another, such as [`SendFailed`](Self::SendFailed), has the class of
+    /// The kind of this error. An error that wraps another, such as [`SendFailed`](Self::SendFailed), has the kind of
     /// its cause.
     pub fn kind(&self) -> ErrorKind {
         match self {

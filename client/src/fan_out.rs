@@ -52,9 +52,9 @@ pub(crate) async fn wait(requests: Vec<PendingRequest>, timeout: Duration) {
     }
 }
 
-/// Runs *updates* one after another. An update is a request that tells a server the client's current state, such as a
-/// heartbeat. Each server has at most one update in flight, so that an old state cannot overtake a new one. At most one
-/// more update waits, so that updates do not pile up.
+/// Sends *updates*, which are requests that tell a server the client's current state, such as heartbeats.
+/// Each server has at most one update in flight, so that an old state cannot overtake a new one. At most one more
+/// update waits, so that updates do not pile up.
 #[derive(Default)]
 pub(crate) struct StateUpdates(DashMap<String, Arc<ServerUpdates>>);
 

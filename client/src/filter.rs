@@ -128,6 +128,7 @@ pub(crate) struct Subscription {
     pub(crate) topic: String,
     filter: Filter,
     tags: TagExpression,
+    /// Starts as the creation time, in ms since 1970.
     version: AtomicI64,
 }
 

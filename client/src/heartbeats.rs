@@ -59,9 +59,8 @@ impl Core {
         let (core, remoting) = (self.weak.clone(), self.remoting.clone());
         let (addr, timeout) = (broker.to_owned(), self.settings.request_timeout);
         let heartbeat = async move {
-            // Read the groups only after connecting. If the client leaves a group while this is connecting,
-            // `unregister` skips this broker, which has no connection yet. A list that was read before connecting would
-            // then register the group again.
+            // Read the groups only after connecting. If the client leaves a group while the connection is opening,
+            // `unregister` skips this broker. A list that was read earlier would then register the group again.
             let connection = remoting.connect(&addr).await?;
             let data = core.upgrade().ok_or(Error::Closed)?.heartbeat_data();
             if data.producer_data_set.is_empty() && data.consumer_data_set.is_empty() {

@@ -45,7 +45,7 @@
 //! | receive mode | RocketMQ's POP: any member may get any message, and acknowledges it separately. The broker hides a delivered message for its *invisible time*, and then delivers it again unless it was acknowledged. |
 //! | retry topic, dead letter | A failed message comes again later, in pull mode through the group's *retry topic*. After its last attempt it is a *dead letter*, which waits in the topic `%DLQ%GROUP` for an operator. |
 //! | message group | Messages that keep their order, such as the events of one purchase. |
-//! | unique id, offset id | The producer gives a message its *unique id*. The broker gives each stored copy an *offset id*, made of its address and a position in its log. |
+//! | unique id, offset id | The producer gives a message its *unique id*. The broker gives each stored copy an *offset id*, made of the broker's address and a position in its log. |
 //! | timed message, delay level | A *timed* message has its own delivery time. A *delay level* selects one of the broker's fixed delays instead. |
 //! | half message, checker | The *half message* of an open transaction is hidden from consumers. If the broker gets no decision, it asks the producer's *checker*. |
 //! | filter server | A process beside a broker that runs WebAssembly filters. |
@@ -76,11 +76,11 @@
 //! |---|---|---|
 //! | connect | [`Client::connect`] | [`Client::builder`]: [TLS and a user](ClientBuilder::credentials) |
 //! | create a topic | [`Client::create_topic`] | [`Admin::create_topic_in_cluster`]: other settings |
-//! | send in order | [`Producer::send_in_group`] | [`Producer::send_keyed`]: a key that the message must not carry |
+//! | send in order | [`Producer::send_in_group`] | [`Producer::send_keyed`]: not storing the key in the message |
 //! | send in a transaction | [`Producer::send_in_transaction`] | [`Producer::begin`]: work that does not fit into a closure |
 //! | start a handler | [`PushConsumerBuilder::run`] | [its other forms](PushConsumerBuilder): order, batches, or a `Result` with an [`Outcome`] |
-//! | commit at once | [`PushConsumer::try_commit`] | [`PushConsumer::commit`]: only logging a failure |
-//! | end a consumer | [`PushConsumer::stop`] | [`PushConsumer::shutdown`]: only logging a failure |
+//! | commit at once | [`PushConsumer::try_commit`] | [`PushConsumer::commit`]: logging a failure instead of returning it |
+//! | end a consumer | [`PushConsumer::stop`] | [`PushConsumer::shutdown`]: logging a failure instead of returning it |
 //!
 //! # What is guaranteed
 //!
@@ -103,7 +103,7 @@
 //! |---|---|
 //! | `poll`, `receive`, a stream's `next`, `ready` | no message is lost |
 //! | `run`, `start` | the consumer leaves its group |
-//! | `stop`, `shutdown` | it goes on in its own task |
+//! | `stop`, `shutdown` | the shutdown goes on in its own task |
 //! | a send, `ack`, `commit`, `seek` | it may or may not take effect |
 //! | your loop around `poll` | call [`PullConsumer::stop`]; `shutdown` would commit the half-processed poll |
 //!

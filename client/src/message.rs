@@ -110,7 +110,7 @@ impl Message {
 
     /// Delivers the message `delay` after the broker has received it. Until then it can be
     /// [recalled](crate::Producer::recall). Brokers allow up to a year by default. The send fails if the broker does
-    /// not support timer messages.
+    /// not support timed messages.
     ///
     /// ```
     /// # use minimq_client::Message;
@@ -150,8 +150,8 @@ impl Message {
             .any(|(name, _)| WISHES.contains(&name.as_str()))
     }
 
-    /// Sets the priority. The message goes to the queue with this id, or to the topic's last queue if the priority is
-    /// higher. On a topic with `message.type=PRIORITY`, consumers in receive mode get higher priorities first.
+    /// Sets the priority. Priority `n` sends the message to queue `n`, or to the topic's last queue if there is no such
+    /// queue. On a topic with `message.type=PRIORITY`, consumers in receive mode get higher priorities first.
     ///
     /// The send is refused if the message is also delayed, in a message group, in a transaction or in an explicit
     /// batch.

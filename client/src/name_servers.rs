@@ -72,7 +72,7 @@ impl NameServers {
     }
 
     /// Remembers the fingerprints in an answer, and whether it came from a gateway. A gateway adds `GATEWAY_FIELD`,
-    /// which lists the name servers behind it. The client then reaches every server through the gateway.
+    /// which lists the name servers behind it. After such an answer, the client dials through the gateway.
     pub(crate) fn record_answer(&self, answer: &Command) {
         self.fingerprints.record(answer);
         self.state.write().behind_gateway = answer.ext.get(GATEWAY_FIELD).map(parse);

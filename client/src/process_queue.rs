@@ -1,8 +1,8 @@
 //! A consumer's buffer for one queue, which tracks messages from their pull until they are consumed (`ProcessQueue` of
 //! RocketMQ 4.9.8). A pure data structure without clocks or I/O.
 //!
-//! A message is *waiting* until it is taken for consumption, and *unfinished* until its consumption has ended. The
-//! committed offset never passes an unfinished message.
+//! A message is *unfinished* from its pull until its consumption has ended. Until it is taken for consumption, it is
+//! also *waiting*. The committed offset never passes an unfinished message.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,4 +1,4 @@
-//! The HTTP request of `fetch_endpoint`.
+//! Downloads the name servers' addresses from the *endpoint*, a configured HTTP URL.
 
 use std::io::Read;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use crate::error::{Error, Result};
 /// Maximum size in bytes of the response's headers, and separately of its body.
 const MAX_RESPONSE_BYTES: u64 = 64 * 1024;
 
-/// Downloads the address list, which is the first line of the response's body. Any status but 200 is an error.
+/// Returns the first line of the response's body, which lists the addresses. Any status but 200 is an error.
 pub(crate) async fn fetch_endpoint(url: &str, timeout: Duration) -> Result<String> {
     if !url.starts_with("http://") {
         return Err(Error::invalid(

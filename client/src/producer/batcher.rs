@@ -4,12 +4,13 @@
 //!
 //! A message takes this path:
 //!
-//! 1. `BatchedSend` takes a permit of the semaphore `capacity`, which limits the buffered messages.
-//! 2. `Batcher::put` appends it to the open batch, and returns a `BatchSlot` on which the sender waits.
-//! 3. The batch is closed, usually by `put` at the size or count limit, or by `send_due_batches` after the linger time.
-//!    A closed batch is called a `FullBatch`, even if it has reached no limit.
-//! 4. `dispatch` spawns `send_full`. That task takes an in-flight permit, returns the `capacity` permits, and sends the
-//!    batch.
+//! 1. `BatchedSend` takes a permit of the semaphore `capacity`, which limits the messages in unsent batches. If none is
+//!    free, the sender waits for *room*.
+//! 2. `Batcher::put` appends the message to the open batch, and returns a `BatchSlot` on which the sender waits.
+//! 3. The batch is closed, usually by `put` at the size or count limit, or by `send_due_batches` after
+//!    `Batching::linger`. The type `FullBatch` holds any closed batch, full or not.
+//! 4. `dispatch` spawns `send_closed_batch`. That task takes one of the producer's `max_in_flight` permits, returns the
+//!    `capacity` permits, and sends the batch.
 //! 5. `ResultReporter` wakes the senders, and each takes its own receipt from the batch's result.
 
 use std::future::poll_fn;
@@ -65,13 +66,13 @@ pub(super) fn start(shared: &Arc<ProducerState>) {
 pub(super) fn flush_and_close(shared: &Arc<ProducerState>) {
     shared.stopping.cancel();
     if let Some(batcher) = &shared.batcher {
-        let full = {
+        let unsent = {
             let mut open = batcher.open.lock();
             open.closed = true;
             open.take(|_| true)
         };
         batcher.capacity.close();
-        full.into_iter().for_each(|full| dispatch(shared, full));
+        unsent.into_iter().for_each(|batch| dispatch(shared, batch));
     }
 }
 
@@ -85,7 +86,7 @@ pub(super) struct BatchedSend<'p> {
 enum State<'p> {
     New(Message),
     Waiting(BatchSlot),
-    /// A boxed future that either sends the message on its own, or first waits for buffer capacity.
+    /// A boxed future that either sends the message on its own, or first waits for room.
     Boxed(BoxFuture<'p, Result<SendReceipt>>),
     Done,
 }
@@ -111,7 +112,7 @@ impl<'p> BatchedSend<'p> {
         };
         match batcher.capacity.try_acquire() {
             Ok(permit) => {
-                // `send_full` releases the permits of all messages of a batch together.
+                // `send_closed_batch` releases the permits of all messages of a batch together.
                 permit.forget();
                 Ok(State::Waiting(batcher.put(shared, message)?))
             }
@@ -179,9 +180,9 @@ impl Batcher {
     }
 
     async fn wait_for_room(&self, shared: &Arc<ProducerState>) -> Result<()> {
-        // The buffer is full, so the open batches cannot grow. Send them now instead of letting them linger.
-        let full = self.open.lock().take(|_| true);
-        full.into_iter().for_each(|full| dispatch(shared, full));
+        // Without room, the open batches cannot grow. Send them now instead of letting them linger.
+        let unsent = self.open.lock().take(|_| true);
+        unsent.into_iter().for_each(|batch| dispatch(shared, batch));
         let timeout_text = || "no batch was sent to make room for another message".to_owned();
         let permit = acquire_within(
             self.capacity.acquire(),
@@ -212,15 +213,15 @@ impl Batcher {
         PROPERTIES.with_borrow_mut(|properties| {
             properties.clear();
             message.put_properties(properties, key.as_str())?;
-            let mut full = [None, None];
-            let slot = self.append(shared, message, key, properties.as_str(), &mut full);
-            let full = full.into_iter().flatten();
-            full.for_each(|full| dispatch(shared, full));
+            let mut closed = [None, None];
+            let slot = self.append(shared, message, key, properties.as_str(), &mut closed);
+            let closed = closed.into_iter().flatten();
+            closed.for_each(|batch| dispatch(shared, batch));
             slot
         })
     }
 
-    /// `full` receives up to two closed batches: the previous batch if the message did not fit into it, and the
+    /// `closed` receives up to two batches: the previous batch if the message did not fit into it, and the
     /// message's own batch if that is now full.
     fn append(
         &self,
@@ -228,7 +229,7 @@ impl Batcher {
         message: Message,
         key: UniqueKey,
         properties: &str,
-        full: &mut [Option<FullBatch>; 2],
+        closed: &mut [Option<FullBatch>; 2],
     ) -> Result<BatchSlot> {
         let Batching {
             max_bytes,
@@ -241,7 +242,7 @@ impl Batcher {
         if open.closed {
             return Err(Error::Closed);
         }
-        let [previous_batch, filled_batch] = full;
+        let [previous_batch, filled_batch] = closed;
         let topic = open.topic(shared, &message.topic)?;
         if topic
             .batch(waits_for_store)
@@ -280,15 +281,15 @@ impl OpenBatches {
     }
 
     fn take(&mut self, predicate: impl Fn(&Batch) -> bool) -> Vec<FullBatch> {
-        let mut full = Vec::new();
+        let mut closed = Vec::new();
         for topic in self.topics.values_mut() {
             for waits_for_store in [false, true] {
                 if topic.batch(waits_for_store).is_some_and(&predicate) {
-                    full.extend(topic.take(waits_for_store));
+                    closed.extend(topic.take(waits_for_store));
                 }
             }
         }
-        full
+        closed
     }
 
     fn earliest_due(&self) -> Option<Instant> {
@@ -358,7 +359,8 @@ impl Batch {
         len: usize,
         max_bytes: usize,
     ) -> Result<BatchSlot> {
-        // A message that alone fills the batch is sent as an ordinary request, from `only_message`.
+        // A batch of one is sent as an ordinary request, from `only_message`. So a message that fills the batch by
+        // itself needs no record.
         if len < max_bytes {
             let record = BatchRecord {
                 flag: message.flag,
@@ -391,15 +393,15 @@ async fn send_due_batches(shared: Arc<ProducerState>) {
         return;
     };
     loop {
-        let (full, next) = {
+        let (due_now, next) = {
             let mut open = batcher.open.lock();
             let now = Instant::now();
-            let full = open.take(|batch| batch.due <= now);
+            let due_now = open.take(|batch| batch.due <= now);
             let next = open.earliest_due();
             open.is_timer_armed = next.is_some();
-            (full, next)
+            (due_now, next)
         };
-        full.into_iter().for_each(|full| dispatch(&shared, full));
+        due_now.into_iter().for_each(|due| dispatch(&shared, due));
         match next {
             Some(due) => tokio::time::sleep_until(due).await,
             None => {
@@ -411,8 +413,8 @@ async fn send_due_batches(shared: Arc<ProducerState>) {
 }
 
 /// Sends a batch in the background, so that its messages are sent even if nobody waits for their receipts any more.
-fn dispatch(shared: &Arc<ProducerState>, full: FullBatch) {
-    // Batches must leave in the order in which they were completed, but spawned tasks start in any order. So poll for
+fn dispatch(shared: &Arc<ProducerState>, closed: FullBatch) {
+    // Batches must leave in the order in which they were closed, but spawned tasks start in any order. So poll for
     // the in-flight permit once here, which takes a place in the semaphore's FIFO queue. `unconstrained` keeps tokio's
     // cooperative scheduling from skipping that poll.
     let mut permit = Box::pin(unconstrained(shared.in_flight.clone().acquire_owned()));
@@ -423,20 +425,20 @@ fn dispatch(shared: &Arc<ProducerState>, full: FullBatch) {
             None => permit.await,
         }
     };
-    let sending = send_full(shared.clone(), full, permit);
+    let sending = send_closed_batch(shared.clone(), closed, permit);
     shared.batch_tasks.spawn_on(sending, &shared.core.runtime);
 }
 
-async fn send_full(
+async fn send_closed_batch(
     shared: Arc<ProducerState>,
-    full: FullBatch,
+    closed: FullBatch,
     permit: impl Future<Output = std::result::Result<OwnedSemaphorePermit, AcquireError>>,
 ) {
     let FullBatch {
         topic,
         waits_for_store,
         batch,
-    } = full;
+    } = closed;
     // If this task is dropped, as when the runtime ends, the reporter fails the waiting senders.
     let reporter = ResultReporter(batch.outcome);
     let (started, timeout) = (Instant::now(), shared.settings.timeout);
@@ -464,13 +466,13 @@ async fn send_full(
         }
         Err(error) => Err(error),
     };
-    reporter.send(result.map(|all| BatchReceipt::new(all, batch.count)));
+    reporter.send(result.map(|combined| BatchReceipt::new(combined, batch.count)));
 }
 
 impl BatchSlot {
     fn receipt(&self) -> Option<Result<SendReceipt>> {
         match self.outcome.result.get()? {
-            Ok(parts) => Some(Ok(parts.receipt(self.index))),
+            Ok(batch_receipt) => Some(Ok(batch_receipt.receipt(self.index))),
             Err(error) => Some(Err(error.clone())),
         }
     }

@@ -127,9 +127,11 @@ impl ProducerBuilder {
 
     /// Timeout of one attempt.
     ///
-    /// By default, a send that could go to another broker waits only a third of [`timeout`](Self::timeout), and at most
-    /// 30 s, before it tries that other broker. It gives up early like this only once. The first broker may still store
-    /// the message. Any other attempt may take all the remaining time. Pass `Duration::MAX` to never give up early.
+    /// By default, an attempt may take all the remaining time, unless the send could try another broker and has not
+    /// timed out before. Then the attempt gets a third of [`timeout`](Self::timeout), and at most 30 s.
+    ///
+    /// A broker may store the message even after the attempt has timed out. Pass `Duration::MAX` to never give up
+    /// early.
     ///
     /// After a broker has timed out, sends that can choose their broker avoid that broker until it answers again.
     pub fn attempt_timeout(mut self, timeout: Duration) -> Self {
@@ -137,9 +139,8 @@ impl ProducerBuilder {
         self
     }
 
-    /// Maximum number of retries after attempts that may have reached a broker: 2 by default. Attempts that certainly
-    /// reached no broker, or were refused because the master is changing, do not count, and are repeated until the
-    /// timeout.
+    /// Maximum number of retries: 2 by default. An attempt does not count if it certainly reached no broker, or was
+    /// refused because the master is changing. Such attempts are repeated until the timeout.
     pub fn retries(mut self, retries: u32) -> Self {
         self.settings.retries = retries;
         self
@@ -190,8 +191,7 @@ impl ProducerBuilder {
 
     /// Maximum number of sends awaiting an answer: 4096 by default. Further sends wait. A batch counts as one send.
     ///
-    /// This number also limits the messages buffered for batching, except that the buffer always has room for two full
-    /// batches.
+    /// The buffer for batching holds this many messages, or two full batches if that is more.
     pub fn max_in_flight(mut self, sends: u32) -> Self {
         self.settings.max_in_flight = sends;
         self

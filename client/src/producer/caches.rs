@@ -14,9 +14,10 @@ use tokio_util::sync::DropGuard;
 
 use crate::route::Route;
 
+/// The brokers that sends avoid after a timeout. `hung_brokers.rs` adds them.
 #[derive(Default)]
 pub(super) struct HungBrokers {
-    /// By broker name: the guard of the task that probes that broker. Dropping the guard cancels the task.
+    /// By broker name: the guard of the task that checks whether the broker answers again.
     pub(super) probes: RwLock<HashMap<String, DropGuard>>,
     pub(super) version: AtomicU64,
 }
@@ -36,6 +37,7 @@ impl HungBrokers {
         self.version() > 0 && self.probes.read().contains_key(broker)
     }
 
+    /// Whether one of `queues` is on another broker that is not hung.
     pub(super) fn has_alternative(&self, queues: &[MessageQueue], broker: &str) -> bool {
         queues
             .iter()
@@ -49,7 +51,8 @@ impl HungBrokers {
     }
 }
 
-/// Whether each topic deduplicates, by topic name. Brokers are queried only when a send needs the answer.
+/// By topic: whether it deduplicates, that is, has a `dedup.window`. Brokers are queried only when a send needs the
+/// answer.
 #[derive(Default)]
 pub(super) struct DedupTopics(
     pub(super) DashMap<String, Arc<tokio::sync::Mutex<CachedDedupWindow>>>,
@@ -66,7 +69,7 @@ pub(super) struct CachedDedupWindow {
 /// brokers that are down, so that an outage does not move keys to other queues.
 #[derive(Debug)]
 pub(super) struct StrictOrderQueues {
-    /// The route from which the list was built. `None` after a broker has reported that the list may be stale.
+    /// The route from which the list was built. `None` after a broker has refused a send because of a stale route.
     pub(super) route: Option<Arc<Route>>,
     /// The queue count of every broker that has appeared in the topic's route.
     pub(super) queue_counts: BTreeMap<String, i32>,

@@ -1,5 +1,6 @@
-//! The producer's part of deduplication. A broker set knows nothing of the messages of other sets. So all attempts of a
-//! send must go to one set. All messages with the same `DEDUP_ID` must also go to one set, the id's *home*.
+//! The producer's part of deduplication, for topics with a `dedup.window`. A broker set knows nothing of the messages
+//! of other sets. So once a set may have stored a message, the retries must go to that set. All messages with the same
+//! `DEDUP_ID` must also go to one set, the id's *home*.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -21,9 +22,10 @@ use crate::route::Route;
 
 const CACHE_TTL: Duration = Duration::from_secs(5);
 const MAX_LOOKUP_TIME: Duration = Duration::from_secs(1);
-/// After a set has left the route, it remains the home of its ids for this long. The proxy uses the same time.
+/// How long a set that has left the route remains the home of an id. The proxy uses the same time.
 const HOME_GRACE_PERIOD: Duration = Duration::from_secs(600);
 
+/// Whether the broker may have stored the message, although the attempt has failed.
 pub(super) fn may_have_stored(error: &Error) -> bool {
     match (error.refusal_kind(), error.code()) {
         // A mini-MQ broker has named the cause of its refusal. Only `StoreFailed` can occur after the message was
@@ -113,7 +115,7 @@ impl ProducerState {
             && self.may_reach_several_sets(&self.core.add_namespace(&message.topic))
     }
 
-    /// A queue of the id's home set. `None` if any queue will do.
+    /// A queue in the home set of the message's `DEDUP_ID`. `None` if any queue will do.
     pub(super) async fn dedup_queue(
         &self,
         route: &Route,

@@ -1,6 +1,8 @@
 //! The fast path of a send: one message in one attempt, encoded directly into the connection's buffer almost without
 //! allocations. All other cases take the slow path in `send`: hooks, compression, a missing route or connection, and
 //! a failed attempt.
+//!
+//! A topic's `Destinations` cache the connection and the request header for each of its queues.
 
 use std::cell::RefCell;
 use std::ops::ControlFlow;
@@ -92,8 +94,8 @@ impl ProducerState {
         {
             return Some(cached.clone());
         }
-        // Only the routes of `self.topics` are refreshed periodically, so the cache of another topic would go stale.
-        // The slow path adds a topic at its first send.
+        // A topic's first send takes the slow path, which adds it to `self.topics`. Until then its route is not
+        // refreshed periodically, so its destinations would go stale.
         if !self.topics.contains_key(topic) {
             return None;
         }
@@ -123,8 +125,8 @@ pub(super) struct FastSend<'p> {
 }
 
 enum State<'p> {
-    /// The message is not sent yet. If it had to wait for an in-flight permit, the `Option` holds the time at which the
-    /// wait began, and the permit.
+    /// The message is not sent yet. If it had to wait for one of the `max_in_flight` permits, the `Option` holds the
+    /// start of that wait, and the permit.
     New(Message, Option<(Instant, SemaphorePermit<'p>)>),
     Sent(Attempt<'p>),
     Slow(BoxFuture<'p, Result<SendReceipt>>),
@@ -151,20 +153,19 @@ impl<'p> FastSend<'p> {
         }
     }
 
-    /// If the send has already waited for a permit, `waited` holds the start of that wait, and the permit.
     fn begin(
         &self,
         message: Message,
-        waited: Option<(Instant, SemaphorePermit<'p>)>,
+        start_and_permit: Option<(Instant, SemaphorePermit<'p>)>,
         cx: &Context<'_>,
     ) -> Result<State<'p>> {
         let shared = self.shared;
         if !shared.may_take_fast_path(&message) {
-            return Ok(start_slow_path(shared, message, waited));
+            return Ok(start_slow_path(shared, message, start_and_permit));
         }
         let now = Instant::now();
-        let (started, permit) = match waited {
-            Some(waited) => waited,
+        let (started, permit) = match start_and_permit {
+            Some(start_and_permit) => start_and_permit,
             None => match shared.in_flight.try_acquire() {
                 Ok(permit) => (now, permit),
                 Err(TryAcquireError::Closed) => return Err(Error::Closed),
@@ -233,11 +234,11 @@ impl<'p> FastSend<'p> {
 fn start_slow_path<'p>(
     shared: &'p ProducerState,
     message: Message,
-    admitted: Option<(Instant, SemaphorePermit<'p>)>,
+    start_and_permit: Option<(Instant, SemaphorePermit<'p>)>,
 ) -> State<'p> {
     State::Slow(Box::pin(async move {
         let outgoing = Outgoing::single(shared, message)?;
-        let Some((started, _permit)) = admitted else {
+        let Some((started, _permit)) = start_and_permit else {
             return shared.send(&outgoing, SendTarget::Any).await;
         };
         shared
@@ -257,13 +258,12 @@ fn retry_on_slow_path<'p>(
     let key = key.as_str().to_owned();
     State::Slow(Box::pin(async move {
         let _permit = permit;
-        // Record the first attempt, so that it counts towards the retry limit. `addr` is used only in an error text.
-        // The argument `true` allows a retry if the broker stored the message but did not confirm its flush or
-        // replication.
+        // `addr` is used only in an error text.
         let addr = match &result {
             Err(Error::Refused { addr, .. }) => addr.clone(),
             _ => String::new(),
         };
+        // Count the first attempt towards the retry limit. `true` lets the setting `retry_if_unconfirmed` apply.
         let result = shared.evaluate_attempt(&addr, result, &mut attempts, true);
         let outgoing = Outgoing::with_key(shared, message, key)?;
         shared
@@ -352,8 +352,8 @@ impl Future for FastSend<'_> {
                 State::Done => return Poll::Pending,
             };
             match (std::mem::replace(&mut self.state, State::Done), answer) {
-                (State::New(message, waited), _) => {
-                    self.state = self.begin(message, waited, cx)?;
+                (State::New(message, start_and_permit), _) => {
+                    self.state = self.begin(message, start_and_permit, cx)?;
                     if let State::Sent(_) = self.state {
                         // `begin` has registered this task's waker with the call, so there is no need to poll it now.
                         return Poll::Pending;

@@ -23,9 +23,9 @@ use crate::error::{Error, Result};
 use crate::message::Message;
 use crate::stats::ProducerFigures;
 
-/// Sends messages. Cheap to clone. When the last clone is dropped, the producer leaves its group. All send methods take
-/// the message by value. A send waits while too many others are in flight, or while a broker's quota is exceeded. It
-/// fails after the timeout set in the builder.
+/// Sends messages. Cheap to clone. When the last clone is dropped, the producer leaves its *producer group*, the name
+/// under which brokers know it. A send waits while too many others are in flight, or while a broker's quota is
+/// exceeded. It fails after the timeout set in the builder.
 ///
 /// A message may be stored even if its send has failed, unless [`Error::never_sent`] is true. If the producer repeats
 /// an attempt, the message may be stored twice, with the same unique id. A topic with the attribute `dedup.window`
@@ -109,7 +109,7 @@ impl Producer {
         recalled.await.map(drop)
     }
 
-    /// Sends a message with an optional fixed queue, id and creation time, as is needed to import an exported message.
+    /// Sends a message with an optional fixed queue, id and creation time. Imports use it to copy exported messages.
     #[doc(hidden)]
     pub async fn send_copy(
         &self,
@@ -151,10 +151,9 @@ impl Producer {
             .await
     }
 
-    /// Sends a message in a message group, whose messages keep their order. A message group is unrelated to the
-    /// producer group. Ordered consumers in receive mode get one message of a group at a time, and a failing message
-    /// holds up only its own group. The queue is chosen as by [`send_keyed`](Self::send_keyed), with `group` as the
-    /// key.
+    /// Sends a message in a message group, whose messages keep their order. Ordered consumers in receive mode get one
+    /// message of each message group at a time, and a failing message holds up only its own group. The queue is chosen
+    /// as by [`send_keyed`](Self::send_keyed), with `group` as the key. The producer group plays no part.
     pub async fn send_in_group(&self, group: &str, message: Message) -> Result<SendReceipt> {
         let name = minimq_protocol::properties::name::SHARDING_KEY;
         self.send_keyed(group, message.property(name, group)).await
@@ -245,9 +244,10 @@ impl Producer {
 
     /// Sends a message together with others that are sent at about the same time; see
     /// [`batching`](crate::ProducerBuilder::batching). The receipt has the message's own id and offset. If the future
-    /// is dropped after it was polled, the message is sent nevertheless. Messages have no order: each batch may go to
-    /// another queue, and a message that waits for room in a batch may be overtaken. For order, see
-    /// [`send_keyed_batched`](Self::send_keyed_batched).
+    /// is dropped after the message has joined a batch, the message is sent nevertheless.
+    ///
+    /// Messages do not keep their order: each batch may go to another queue, and sends may overtake each other while
+    /// the producer's buffer is full. For order, see [`send_keyed_batched`](Self::send_keyed_batched).
     ///
     /// ```no_run
     /// # use minimq_client::*;
@@ -310,12 +310,12 @@ impl Producer {
             .await
     }
 
-    /// Sends a message, runs `local`, and commits or rolls back depending on its result. If that decision is lost or
-    /// is [`TransactionState::Unknown`], the broker asks the checker later.
+    /// Sends a message, runs `local`, and commits or rolls back according to the state that `local` returns. If that
+    /// decision is lost or is [`TransactionState::Unknown`], the broker asks the checker later.
     ///
     /// | result | `local` | the message |
     /// |---|---|---|
-    /// | `Ok`, and the receipt's status is [`SendStatus::Stored`] | has run, and returned this state | follows the state, or else the checker |
+    /// | `Ok`, and the receipt's status is [`SendStatus::Stored`] | has run, and chose the returned state | is committed or rolled back, by that state or later by the checker |
     /// | `Ok` with another status; the state is `Rollback` | has not run, because the broker could still lose the message | is rolled back |
     /// | `Err` | has not run | may be stored and passed to the checker, unless [`Error::never_sent`] |
     ///
