@@ -98,7 +98,7 @@ impl<'a> Archive<'a> {
         )))
     }
 
-    /// Returns a summary for each topic of each set.
+    /// Passes the messages to `export`, if given, and returns a summary for each topic of each set.
     pub(super) async fn read(&self, export: Option<&mut Export>) -> Result<Vec<Summary>, Failure> {
         let mut visitor = ScanVisitor {
             archive: self,

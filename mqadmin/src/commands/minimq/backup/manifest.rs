@@ -178,7 +178,7 @@ impl Manifest {
         }
     }
 
-    /// Whether `backup` could have written these offsets and sizes. All other methods assume so.
+    /// Whether `backup` could have written these offsets and sizes. All other methods assume a valid manifest.
     pub(super) fn is_valid(&self) -> bool {
         let size = self.file_size;
         // A part is not empty, fits into one read request, and does not cross the end of a commit log file.

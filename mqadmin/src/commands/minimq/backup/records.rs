@@ -58,6 +58,7 @@ impl RecordChecker {
         while let len @ 1.. = self.check_prefix(&buffered[consumed..]) {
             consumed += len;
             self.unchecked.start += len as i64;
+            // Each log file begins with a record.
             if self.unchecked.start % self.file_size == 0 {
                 self.position = Position::AtRecordStart;
             }
@@ -80,7 +81,7 @@ impl RecordChecker {
             (self.file_size - offset % self.file_size).min(self.unchecked.end - offset) as usize;
         let has_all_bytes = bytes.len() >= max_len;
         let may_be_record =
-            self.position == Position::AtRecordStart || has_offset_field(bytes, offset);
+            self.position == Position::AtRecordStart || states_log_offset(bytes, offset);
         let stated_len = bytes
             .first_chunk()
             .map_or(0, |len| u32::from_be_bytes(*len) as usize);
@@ -90,11 +91,11 @@ impl RecordChecker {
         {
             return 0;
         }
-        // Resynchronize: skip to the next header whose offset field matches its position. While more bytes will come,
-        // keep the last few, which may be the start of such a header.
+        // Skip to the next record, which is recognized by the log offset in its header. If more bytes will come, keep
+        // the last few, which may be the start of a header.
         let searched = bytes.len() - if has_all_bytes { 0 } else { OFFSET_FIELD_END };
         let next =
-            (1..searched).find(|&start| has_offset_field(&bytes[start..], offset + start as i64));
+            (1..searched).find(|&start| states_log_offset(&bytes[start..], offset + start as i64));
         let len = next.unwrap_or(searched);
         let end = offset + len as i64;
         // The skipped bytes extend the current damaged range, or open a new one if a record should have started here.
@@ -111,7 +112,7 @@ impl RecordChecker {
     }
 }
 
-fn has_offset_field(bytes: &[u8], offset: i64) -> bool {
+fn states_log_offset(bytes: &[u8], offset: i64) -> bool {
     bytes.get(PHYSICAL_OFFSET_AT..OFFSET_FIELD_END) == Some(&offset.to_be_bytes())
 }
 

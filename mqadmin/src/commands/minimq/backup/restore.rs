@@ -1,7 +1,7 @@
 //! `mqadmin restore`: builds a broker's store from a backup, optionally as of an earlier time (`--until`).
 //!
-//! A restore uses two runs, `base` and `last`, which may be the same. The restored log starts at `base.log_start`, and
-//! ends at or before `last.log_end`.
+//! The restored log starts where the broker's log started in the run `base`, and ends at or before its end in the run
+//! `last`. The two runs differ only with `--until` (see `runs_for`).
 
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -52,9 +52,9 @@ fn runs_for(runs: &[Run], until: Option<i64>) -> (Run, Run) {
     else {
         return (runs[runs.len() - 1], runs[runs.len() - 1]);
     };
-    // The first run after `until` has copied the end of the wanted log. But by then, retention may have deleted old
-    // messages that the broker still had at `until`. So `base` is the run before it, unless the log has a gap between
-    // the two runs.
+    // `last` is the first run after `until`, which has copied the end of the wanted log. By then, the broker may have
+    // deleted old messages that it still had at `until`. So `base` is the previous run, unless the backup lacks a range
+    // of the log between the two.
     let before = runs[..first_later]
         .last()
         .filter(|before| before.log_end >= runs[first_later].log_start);
@@ -106,7 +106,6 @@ pub(super) async fn restore(cx: &Context, args: &RestoreArgs) -> Outcome {
         Some(passphrase) => Some(Users::load(&storage, &manifest, until, passphrase).await?),
         None => None,
     };
-    // A dry run only reads and verifies the backup's files.
     let mut end = last.log_end;
     let mut checker = RecordChecker::new(
         manifest.file_size,
@@ -133,12 +132,12 @@ pub(super) async fn restore(cx: &Context, args: &RestoreArgs) -> Outcome {
         .await;
         end = written.inspect_err(|_| remove_unfinished(root))?;
     }
-    // Damage after the restored end of the log does not matter.
     let (time, broker) = (
         until.map_or(last.time, |until| until.min(last.time)),
         &manifest.broker,
     );
     let damaged_ranges = checker.damaged_ranges();
+    // Damage after the restored end of the log does not matter.
     let damaged_ranges =
         &damaged_ranges[..damaged_ranges.partition_point(|range| range.start < end)];
     let json = json!({
@@ -243,8 +242,8 @@ async fn write_store(
         .map_err(store_failure)
 }
 
-/// Builds the queue list of a store whose log ends at `end`. The queues' start offsets come from `of_start`, the list
-/// of the run with which the log starts. Deletions of topics come from both lists.
+/// Builds the queue list of a store whose log ends at `end`. The queues' start offsets come only from `of_start`, the
+/// list of the run `base`. Deletions of topics up to `end` come from both lists.
 pub(super) fn join_queue_lists([of_start, newest]: &[String; 2], end: i64) -> String {
     catalogue_until(of_start, end, true) + &catalogue_until(newest, end, false)
 }
@@ -291,7 +290,7 @@ async fn queue_lists(
 }
 
 /// Finds where the restored log ends: at the first record that was stored after `until`. Fails if the log before that
-/// record has no snapshot of the topics and groups.
+/// record has no snapshot, from which the broker could load its topics and groups.
 fn end_offset_at(
     root: &Path,
     store: &Restoring,

@@ -67,8 +67,8 @@ impl<'a> Source<'a> {
     }
 
     /// If the broker may still repair one of the damaged ranges, this asks it to do so, and fails the run. Parts are
-    /// never copied twice, so the backup would otherwise keep the damaged bytes forever. Ranges that the broker cannot
-    /// repair are copied as they are.
+    /// never copied twice, so the backup would otherwise keep the damaged bytes forever. Ranges that the broker itself
+    /// lists as damaged are beyond repair, and are copied as they are.
     pub(super) async fn fail_if_repairable(
         &self,
         damaged_ranges: &[Range<i64>],

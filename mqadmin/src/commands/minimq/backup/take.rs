@@ -31,7 +31,7 @@ use crate::output::text;
 use crate::syntax::command::Outcome;
 
 /// The minimum number of parts between two saves of the progress file. Each save rewrites the whole file, so a long run
-/// saves less often: only once the new parts amount to 1/256 of all its parts.
+/// also waits until the list has grown by 1/256.
 const PARTS_PER_PROGRESS_SAVE: usize = 16;
 
 /// The lengths of the part files in the backup's folder `log`, by file name.
@@ -89,9 +89,9 @@ impl Copier<'_> {
                 last.to, log_info.end
             )));
         }
-        // Logs that have diverged never match again, so it is enough to compare the end of each unbroken series of
-        // parts with the broker's log. Compare the last two parts, since the last alone may be too short or only
-        // padding.
+        // Two logs that differ at some offset never match after it. So it is enough to compare the end of each unbroken
+        // series of parts with the broker's log. Compare two parts, since the last may be very short, or only the
+        // padding at the end of a log file.
         let parts = manifest.parts_in(self.log_range());
         let stretches = parts.chunk_by(|previous, next| previous.to == next.from);
         for part in stretches.flat_map(|stretch| stretch.iter().rev().take(2)) {
@@ -152,15 +152,15 @@ impl Copier<'_> {
         Ok(parts)
     }
 
+    /// Splits the gaps into ranges, one for each part to copy.
     fn missing_ranges(&self, manifest: &Manifest) -> Vec<Range<i64>> {
         let mut ranges = Vec::new();
         for gap in manifest.gaps(self.log_range()) {
             let mut from = gap.start;
             while from < gap.end {
                 let limit = end_of_first_part(from..gap.end, self.log_info.file_size);
-                // An interrupted run may have stored a shorter part at `from`, as its last one. To reuse that file, end
-                // the range where the file ends. A file's name states its range, and names sort as ranges do. So a
-                // backward search finds the longest complete file that starts at `from`.
+                // An interrupted run may have stored a part that ends before `limit`, because the log ended there at
+                // the time. Reuse the longest such file. Names sort as their ranges do, so a backward search finds it.
                 let names = Part::name_of(from..from + 1)..=Part::name_of(from..limit);
                 let mut stored = self.listing.range(names).rev();
                 let to = stored.find_map(|(name, length)| {
@@ -216,7 +216,7 @@ impl Copier<'_> {
         })
     }
 
-    /// Copies `ranges`, and returns the number of newly stored bytes.
+    /// Copies `ranges` gap by gap, and returns the number of newly stored bytes.
     async fn copy_all(
         &self,
         ranges: &[Range<i64>],
@@ -247,8 +247,8 @@ impl Copier<'_> {
         copied
     }
 
-    /// Copies contiguous ranges, and returns the number of newly stored bytes. A part is added to `progress` only when
-    /// all records that begin in it are checked.
+    /// Copies the ranges of one gap, and returns the number of newly stored bytes. A part is added to `progress` only
+    /// when all records that begin in it are checked.
     async fn copy_gap(
         &self,
         ranges: &[Range<i64>],
@@ -301,8 +301,8 @@ impl Copier<'_> {
         }
     }
 
-    /// Adds this run to `manifest`. If a restore from the new manifest is possible, stores that manifest in place of
-    /// `previous_manifest`.
+    /// Adds this run to `manifest`, and stores the result in place of `previous_manifest`. Fails if the run could not
+    /// be restored.
     async fn commit_manifest(
         &self,
         mut manifest: Manifest,
@@ -369,7 +369,7 @@ pub(super) async fn backup(cx: &Context, args: &BackupArgs) -> Outcome {
     if previous_manifest.is_none() {
         storage.ensure_no_foreign_files()?;
     }
-    // The answer's header has the range of the log, and its body the compressed list of consume queues.
+    // The answer's header has the range of the log, and its body is the compressed queue list.
     let answer = source.ask(Command::request(request::BEGIN_BACKUP)).await?;
     let unconfirmed = answer.ext.contains(UNCONFIRMED_FIELD).then(|| {
         format!("the other members have not confirmed the end of the log of {addr}, so a failover may remove it")
@@ -413,11 +413,10 @@ pub(super) async fn backup(cx: &Context, args: &BackupArgs) -> Outcome {
         .map_or(0, |last| (log_info.first - last.log_end).max(0));
 
     let mut progress = copier.resumed_progress(&manifest).await?;
-    let mut stored = manifest.clone();
-    stored.add(&progress.list.parts);
-    let missing = copier.missing_ranges(&stored);
+    let mut with_progress = manifest.clone();
+    with_progress.add(&progress.list.parts);
+    let missing = copier.missing_ranges(&with_progress);
     let mut notify_error = None;
-    // A dry run only counts the bytes.
     let copied = if cx.dry_run {
         let is_new =
             |range: &Range<i64>| !copier.listing.contains_key(&Part::name_of(range.clone()));

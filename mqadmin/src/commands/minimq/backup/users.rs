@@ -17,7 +17,7 @@ use crate::failure::{Failure, cannot};
 use crate::queries::answers::is_unsupported_request;
 
 pub(super) const FOLDER: &str = "users";
-/// Where a store has its users, unless `authConfigPath` is set.
+/// The store's subfolder for `users.json`, unless `authConfigPath` is set.
 pub(super) const STORE_FOLDER: &str = "config";
 
 /// The content of a broker's `users.json`.

@@ -1,7 +1,8 @@
 //! Plans the `filters` section, and the filters attached to groups. A module is identified by its hash, so applying a
 //! file again deploys no new version.
 //!
-//! A group normally uses a filter's module from the `filters` section, but may *pin* a different module of its own.
+//! A group normally uses a filter's module from the `filters` section. It may instead *pin* a module of its own, or use
+//! a `where` expression.
 
 use std::collections::BTreeMap;
 
@@ -64,7 +65,7 @@ pub(super) async fn plan(
         if let (Some(name), Some(module)) = (&entry.filter, &entry.pinned) {
             pinned.insert(
                 (group, topic),
-                planner.plan_declared_module(
+                planner.plan_module_in_file(
                     &["groups", group, "filters", topic, "pinned"],
                     name,
                     module,
@@ -75,7 +76,7 @@ pub(super) async fn plan(
     let declared = BTreeMap::from_iter(file.filters.iter().map(|(name, module)| {
         (
             name,
-            planner.plan_declared_module(&["filters", name], name, module),
+            planner.plan_module_in_file(&["filters", name], name, module),
         )
     }));
     for (group, topic, entry) in attachments() {
@@ -94,7 +95,7 @@ pub(super) async fn plan(
                     &[&path[..], &["where"]].concat(),
                     WhereFilter::parse(expression),
                 );
-                warn_of_mismatches(cx, expression, group, topic).await;
+                try_on_recent_messages(cx, expression, group, topic).await;
             }
             desired.parameters = from_file.parameters;
             planner.plan_attach(&path, desired, entry, FilterVersion::default());
@@ -119,8 +120,8 @@ pub(super) async fn plan(
     }
 }
 
-/// Returns the attachment from which planning starts: the group's latest attachment of the same filter, or `from_file`
-/// if no set has one. Settings that the file omits thus keep their values.
+/// Returns the group's newest attachment of the same filter at any set, or `from_file` if there is none. Planning
+/// starts from the result, so settings that the file omits keep their values.
 fn with_current_settings(
     sets: &[SetState],
     group: &str,
@@ -139,7 +140,7 @@ fn with_current_settings(
     desired
 }
 
-async fn warn_of_mismatches(cx: &Context, expression: &str, group: &str, topic: &str) {
+async fn try_on_recent_messages(cx: &Context, expression: &str, group: &str, topic: &str) {
     let Ok(condition) = expression.parse() else {
         return;
     };
@@ -201,7 +202,7 @@ impl Planner<'_> {
 
     /// Plans to deploy a module that the file gives. Returns `None`, with an error in the plan, if the module cannot be
     /// loaded or is invalid.
-    fn plan_declared_module(
+    fn plan_module_in_file(
         &mut self,
         path: &[&str],
         name: &str,
@@ -264,9 +265,8 @@ impl Planner<'_> {
         desired
     }
 
-    /// Chooses the version number for the module with this hash: the highest number under which it is already deployed.
-    /// A number does not count if some set uses it for a different module. If no number counts, returns the next unused
-    /// one.
+    /// Returns the highest version number that stands for this module and, at every set, for no other. If there is
+    /// none, returns the next unused number.
     fn version_number_for(&self, name: &str, hash: &str) -> i32 {
         let all = self
             .sets
@@ -286,8 +286,8 @@ impl Planner<'_> {
             .unwrap_or_else(|| numbers().max().unwrap_or(0).saturating_add(1))
     }
 
-    /// Plans an attachment at each set. `after` starts as the group's current attachment of this filter, or as a new
-    /// one. `version` is empty for an expression. A change that may drop more messages is recorded as a loss.
+    /// Plans an attachment at each set, by applying `entry` and `version` to `after`. `version` is empty for an
+    /// expression. A change that may drop more messages is recorded as a loss.
     fn plan_attach(
         &mut self,
         path: &[&str],
@@ -296,8 +296,7 @@ impl Planner<'_> {
         version: FilterVersion,
     ) {
         // One module may be deployed under several version numbers, say 2 and 5, and `version` is then 5. If the group
-        // uses 2 at every set, it has the right module already, and no change should be planned. So switch to `version`
-        // only if some set lacks that attachment.
+        // uses 2 at every set, it has the right module already, so it keeps that number.
         let is_current = |set: &SetState| {
             set.attachment(&after.group, &after.topic)
                 .is_some_and(|attached| {

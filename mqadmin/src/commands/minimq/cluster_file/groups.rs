@@ -1,4 +1,4 @@
-//! Plans the `groups` section. The filters of groups are planned in `filters`.
+//! Plans the `groups` section, except for the groups' filters (see `filters.rs`).
 
 use minimq_protocol::body::{FullGroup, SubscriptionGroupConfig};
 use minimq_protocol::internal::attributes::Owner;

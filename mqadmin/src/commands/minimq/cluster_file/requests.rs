@@ -64,9 +64,9 @@ impl<'c> Step<'c> {
     }
 }
 
-/// Groups the changes of broker sets into lists of steps, keyed by a master's address. Each list is sent in order. With
-/// a catalog, all steps are in the proposer's list, although a topic's step may be sent to another master
-/// (`Step::addr`).
+/// Groups the changes of broker sets into lists of steps, keyed by a master's address. Each list is sent in order. All
+/// changes of the catalog share the proposer's list, to keep their order. The key only names the list: each step goes
+/// to its own `Step::addr`.
 fn steps_by_master(plan: &Plan) -> BTreeMap<&str, Vec<Step<'_>>> {
     let mut by_master = BTreeMap::<&str, Vec<Step<'_>>>::new();
     let mut step_index_by_change = BTreeMap::new();
@@ -78,6 +78,7 @@ fn steps_by_master(plan: &Plan) -> BTreeMap<&str, Vec<Step<'_>>> {
             Request::Topic(topic) => Some(topic),
             _ => None,
         };
+        // System, retry and dead-letter topics have no placements: each set changes them itself.
         let Some(catalog) = plan
             .catalog
             .as_ref()
@@ -122,7 +123,7 @@ pub(super) async fn send<'c>(cx: &Context, plan: &'c Plan) -> SendOutcome<'c> {
         sent.send_in_order(cx, steps).await;
     }
     if let Some(catalog) = plan.catalog.as_ref().filter(|_| !sent.applied.is_empty()) {
-        // The list of kinds is empty, so the wait does not report entries that a master has failed to apply. `apply`
+        // `ChangedEntries` is empty, so the wait does not report entries that a master has failed to apply. `apply`
         // finds those when it compares the cluster with the file again.
         sent.failures.extend(
             wait_until_applied(
@@ -162,7 +163,7 @@ pub(super) async fn send<'c>(cx: &Context, plan: &'c Plan) -> SendOutcome<'c> {
 
 /// Waits until the new topics have routes. A broker registers a topic only after it has answered the request.
 async fn wait_for_routes(cx: &Context, done: &[&Change]) {
-    // A set that is down has an empty address.
+    // The catalog also takes changes for a set that is down. Such a set has an empty address, and registers nothing.
     let at_running_sets = done.iter().filter(|change| {
         change
             .master
@@ -268,7 +269,7 @@ async fn send_one(cx: &Context, step: &Step<'_>) -> Result<(), Failure> {
             order_config::store(cx, topic, value.as_deref()).await?
         }
         Request::Group(group) => admin.create_full_group(addr, group).await?,
-        // Send a raw request: the client's methods for filters would change all clusters.
+        // Send a raw request, because the client's methods for filters send to the masters of all clusters.
         Request::DeployFilter {
             name,
             version,

@@ -1,5 +1,6 @@
 //! Reads and parses a cluster file within limits on size and depth, and finds the line numbers of its keys for error
-//! messages.
+//! messages. The parser reports positions only in errors. So to find a key's line, a *walk* parses the file again, and
+//! fails on purpose at that key.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -16,7 +17,8 @@ use crate::failure::{Failure, cannot};
 
 /// Maximum number of diagnostics printed. Finding the line of each takes a pass over the file.
 const MAX_LISTED: usize = 20;
-/// Values up to this depth (sections and their entries) may be empty. Deeper ones are settings, which need a value.
+/// A section (depth 1) or an entry such as a topic (depth 2) may be empty. Deeper keys are settings, which need a
+/// value.
 const ENTRY_DEPTH: usize = 2;
 /// Maximum size of the file, and of its keys and values after YAML aliases are expanded.
 const MAX_BYTES: usize = 16 << 20;
@@ -114,8 +116,7 @@ impl SourceFile {
             .iter()
             .take(MAX_LISTED)
             .map(|Diagnostic { path, text }| {
-                // A walk that stops at the key fails with an error that has the key's line. For a key that the file
-                // omits, use its nearest parent.
+                // For a key that the file omits, use the line of its nearest parent.
                 let found = (1..=path.len())
                     .rev()
                     .find_map(|len| self.walk(&path[..len]).err());
@@ -154,7 +155,7 @@ impl SourceFile {
         }
     }
 
-    /// Validates the document with a `Walk`, which also fails at the key path `stop_at` unless that is empty.
+    /// Returns an error with the line of the key at `stop_at`. If `stop_at` is empty, only validates the document.
     fn walk(&self, stop_at: &[String]) -> Result<(), serde_yaml_ng::Error> {
         let walk = Walk {
             stop_at,
@@ -207,10 +208,8 @@ fn add_or_fail_over_limit<E: Error>(sum: &Cell<usize>, more: usize, limit: usize
     Ok(())
 }
 
-/// A serde visitor that validates the document. It fails at an exceeded limit, a duplicate key, or a setting without a
-/// value.
-/// It also fails on purpose at the key path `stop_at`, to find that key's line: the parser reports positions only in
-/// errors.
+/// A serde visitor that validates the document. It fails at an exceeded limit, a duplicate key, a setting without a
+/// value, or the key at `stop_at`.
 #[derive(Clone, Copy)]
 struct Walk<'p> {
     stop_at: &'p [String],

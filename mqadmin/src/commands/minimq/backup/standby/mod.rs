@@ -1,6 +1,8 @@
-//! A *standby* is a folder at a second site that holds an unfinished restore of one set. That set, at the first site,
-//! is the *source*. In a *round*, once a second, `follow` appends what is new in the source's log. `promote` fences the
-//! source, and finishes the restore.
+//! A *standby* is a folder at a second site with a growing *copy* of one set's log. That set, at the first site, is the
+//! *source*. The folder has the form of an unfinished restore, so no broker can open it.
+//!
+//! In a *round*, once a second, `follow` appends what is new in the source's log. `promote` fences the source, and
+//! finishes the restore. `drill` rehearses that: it builds a separate store, and changes neither standby nor source.
 
 mod round;
 mod state;
@@ -32,7 +34,7 @@ use crate::syntax::command::Outcome;
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 /// How long each step of a promotion is retried. This is longer than a failover at the source takes.
-const PATIENCE: Duration = Duration::from_secs(15);
+const STEP_TIMEOUT: Duration = Duration::from_secs(15);
 /// While rounds keep failing, the cause is printed this often.
 const REPEAT_FAILURE_AFTER: Duration = Duration::from_secs(60);
 const RETRY_AFTER: Duration = Duration::from_millis(100);
@@ -91,15 +93,16 @@ pub(crate) async fn follow(cx: &Context, args: &FollowArgs) -> Outcome {
     // Until the source has answered once, a failure is more likely the user's mistake than an outage, so it ends the
     // command.
     let is_new = folder.read()?.is_none();
-    let (mut printed, mut has_reported) = (String::new(), false);
-    let mut failure_printed = None::<Instant>;
+    let (mut last_news, mut has_done_round) = (String::new(), false);
+    let mut last_warning = None::<Instant>;
     loop {
         let next_round = Instant::now() + ROUND_INTERVAL;
         let round = async {
             let range = follower.round(&cx).await?;
-            // Once `has_standby` is set in the catalog, the master watches the age of the copy. The master first learns
-            // that age from the second round's request, so do not set the flag in the first round.
-            if std::mem::replace(&mut has_reported, true) && !range.has_standby {
+            // Once `has_standby` is set in the catalog, the master reports a problem if the copy lags. Each request
+            // tells the master what the previous round has copied. So wait for the second round, to avoid a false
+            // alarm.
+            if std::mem::replace(&mut has_done_round, true) && !range.has_standby {
                 set_has_standby(&cx, &range.cluster, &range.set, true).await?;
             }
             Ok(range)
@@ -112,17 +115,17 @@ pub(crate) async fn follow(cx: &Context, args: &FollowArgs) -> Outcome {
                 } else {
                     format!("{} has caught up with {set}, and follows it", args.dir)
                 };
-                if failure_printed.take().is_some() || news != printed {
+                if last_warning.take().is_some() || news != last_news {
                     log(&news);
-                    printed = news;
+                    last_news = news;
                 }
             }
             Err(RoundFailure::Passing(failure))
                 if !(args.once || is_new && folder.read()?.is_none()) =>
             {
-                if failure_printed.is_none_or(|then| then.elapsed() >= REPEAT_FAILURE_AFTER) {
+                if last_warning.is_none_or(|then| then.elapsed() >= REPEAT_FAILURE_AFTER) {
                     log(&format!("the copy falls behind: {}", failure.describe()));
-                    failure_printed = Some(Instant::now());
+                    last_warning = Some(Instant::now());
                 }
                 // A broken link may have left connections that will never answer.
                 cx = cx.reconnect().await?;
@@ -163,6 +166,7 @@ async fn set_has_standby(
     edited.await.map(drop)
 }
 
+/// Stops the set's master from watching for a standby.
 pub(crate) async fn forget(cx: &Context, ForgetArgs { set }: &ForgetArgs) -> Outcome {
     let brokers = cx.list_brokers(None).await?;
     let member = brokers
@@ -309,13 +313,13 @@ async fn take_over(
     follower: &mut Follower<'_>,
     source: &Complete,
 ) -> Result<(), Failure> {
-    with_patience(cx, async |cx| follower.round(cx).await).await?;
-    with_patience(cx, async |cx| {
+    with_retries(cx, async |cx| follower.round(cx).await).await?;
+    with_retries(cx, async |cx| {
         let fenced = set_fence(cx, &source.cluster, Some(&source.catalog), Fence::Up).await;
         Ok(fenced?)
     })
     .await?;
-    with_patience(cx, async |cx| match follower.round(cx).await? {
+    with_retries(cx, async |cx| match follower.round(cx).await? {
         LogRange {
             is_fenced: true, ..
         } => Ok(()),
@@ -324,11 +328,11 @@ async fn take_over(
     .await
 }
 
-async fn with_patience<T>(
+async fn with_retries<T>(
     cx: &Context,
     mut step: impl AsyncFnMut(&Context) -> Result<T, RoundFailure>,
 ) -> Result<T, Failure> {
-    let deadline = Instant::now() + cx.common.timeout.unwrap_or(PATIENCE);
+    let deadline = Instant::now() + cx.common.timeout.unwrap_or(STEP_TIMEOUT);
     let mut cx = cx.clone();
     loop {
         match step(&cx).await {

@@ -94,8 +94,7 @@ impl<'f> Follower<'f> {
                 range.set
             ))));
         }
-        // Start over if the copy has never been complete, and the source has already deleted the bytes that it needs
-        // next.
+        // Start over if the copy has never been complete, and the source has already deleted the next bytes to copy.
         let open =
             open.filter(|open| open.state.complete.is_some() || open.state.end >= range.first);
         let mut open = match open {
@@ -113,6 +112,7 @@ impl<'f> Follower<'f> {
         if !queue_list.is_empty() {
             open.state.newest_list = self.folder.save_queue_list(&queue_list)?;
         }
+        // `range.users` changes whenever the users do.
         if range.users.is_some()
             && open
                 .last_range
@@ -123,9 +123,8 @@ impl<'f> Follower<'f> {
             users.write_to_store(&self.folder.root)?;
         }
         self.copy(&source, &mut open, range.end).await?;
-        // Before it deletes old log files, the source appends a snapshot, and moves the pending timers from those files
-        // to the end of its log. The copy has only just received these records, so it could not drop the same files
-        // earlier.
+        // Give up the log files that the source has deleted, but only after copying. Before deleting them, the source
+        // has appended a snapshot and their pending timers to its log, and the copy needs those records.
         if range.first > open.state.first {
             (open.state.first, open.state.start_list) = (range.first, open.state.newest_list);
         }
@@ -136,6 +135,7 @@ impl<'f> Follower<'f> {
         });
         self.save(&mut open, range.end)?;
         if !queue_list.is_empty() {
+            // A new list comes whenever the log's start has moved. `resume` deletes the files that are now unneeded.
             open.log = self.folder.resume(&open.state)?;
         }
         open.last_range = Some(range.clone());
@@ -230,8 +230,8 @@ impl<'f> Follower<'f> {
                 .fail_if_repairable(&checker.damaged_ranges()[known_damage..])
                 .await?;
             open.log.write(offset, &bytes).map_err(store_failure)?;
-            // Do not save when the copy ends at the end of a log file. Its last bytes are then padding, which may be
-            // alike in two logs, so `find_mismatch` could not tell them apart.
+            // Do not save the progress at the end of a log file. The last bytes there are padding, which may be alike
+            // in two logs, so `find_mismatch` could not tell the logs apart.
             let checked = checker.checked_end();
             if last_progress.elapsed() >= PROGRESS_INTERVAL && checked % file_size != 0 {
                 self.save(open, checked)?;

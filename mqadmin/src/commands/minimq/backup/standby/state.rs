@@ -31,9 +31,9 @@ pub(super) struct State {
     pub(super) first: i64,
     /// The end offset of the copied log, always at a record boundary.
     pub(super) end: i64,
-    /// The checksum that names the queue list from the time when the source's log began at `first`.
+    /// The checksum of the queue list that says where the queues begin in a log that starts at `first`.
     pub(super) start_list: u32,
-    /// The checksum that names the newest queue list, which has the deletions of topics.
+    /// The checksum of the newest queue list, which has the deletions of topics.
     pub(super) newest_list: u32,
     /// `None` until the copy has once reached the end of the source's log. Until then it may lack the broker's
     /// settings.
@@ -47,6 +47,7 @@ pub(super) struct Complete {
     /// By the source's clock, in ms since 1970.
     pub(super) time: i64,
     pub(super) cluster: String,
+    /// The catalog's id, which identifies the source's site.
     pub(super) catalog: String,
 }
 
