@@ -75,7 +75,7 @@ async fn create(cx: &Context, mut args: CreateUserArgs) -> Outcome {
     users::create(cx, &args).await
 }
 
-/// Of a password, the report says only that it has changed.
+/// The report shows the old and new values, except those of the password.
 async fn alter(cx: &Context, mut args: UpdateUserArgs) -> Outcome {
     args.target = args.target.or_only_cluster(cx).await?;
     let settings = [

@@ -160,8 +160,7 @@ async fn brokers_to_change(
             failure.describe()
         )],
     };
-    // A broker that registered between the two queries above is listed neither as present nor as absent. Query again to
-    // warn about it too.
+    // A broker that has registered meanwhile is in neither `brokers` nor `warnings`, so list the members again.
     let late = target.members(cx).await?.into_iter();
     warnings.extend(late.filter(|addr| !brokers.contains(addr)).map(not_reached));
     Ok((brokers, warnings))

@@ -147,7 +147,8 @@ fn total_cell(broker: &BrokerState, kind: &str, from: &str, to: &str) -> Cell {
     plain_cell(at(to) - at(from))
 }
 
-/// On a terminal, omits the column `dispatchBehindBytes`, so that the only lag shown is the replication lag.
+/// The table of a set's members in `broker describe`. Plain mode omits the lag of the consume queues
+/// (`dispatchBehindBytes`), so that the only lag shown is that of replication.
 pub(crate) fn members_table(members: &[BrokerState]) -> Report {
     if !dialect::is_plain_mode() {
         return Report::default().columns(members, BROKER_COLUMNS);
@@ -274,7 +275,7 @@ async fn status(cx: &Context, args: &MembersArgs) -> Outcome {
 
 async fn get_config(cx: &Context, args: &MembersArgs) -> Outcome {
     let brokers = args.target.members(cx).await?;
-    let addresses = match (
+    let cluster_members = match (
         args.target.broker.as_deref(),
         args.target.cluster.as_deref(),
     ) {
@@ -284,19 +285,21 @@ async fn get_config(cx: &Context, args: &MembersArgs) -> Outcome {
     let (answers, failures) = cx
         .fan_out(&brokers, |addr| cx.admin.broker_config(addr))
         .await?;
-    Ok(config_report(answers, &addresses).with_failures(failures))
+    Ok(config_report(answers, &cluster_members).with_failures(failures))
 }
 
-/// Prints the settings of each server, given as (address, properties text). The title of a server that is among
-/// `addresses` includes its role.
-pub(crate) fn config_report(configs: Vec<(&str, String)>, addresses: &[BrokerAddress]) -> Report {
+/// `configs` has the address and the properties text of each server.
+pub(crate) fn config_report(
+    configs: Vec<(&str, String)>,
+    cluster_members: &[BrokerAddress],
+) -> Report {
     let (mut json, mut report) = (serde_json::Map::new(), Report::default());
     for (addr, text) in configs {
         let table = parse_properties(&text);
         report = report
             .line(format!(
                 "============{}============",
-                title(addr, addresses)
+                title(addr, cluster_members)
             ))
             .lines(
                 table
@@ -308,10 +311,10 @@ pub(crate) fn config_report(configs: Vec<(&str, String)>, addresses: &[BrokerAdd
     report.with_json(json.into())
 }
 
-/// The title above a broker's settings, as Apache RocketMQ's mqadmin prints it. With `-c` it also names the master of a
-/// slave.
-fn title(addr: &str, addresses: &[BrokerAddress]) -> String {
-    let Some(this_broker) = addresses.iter().find(|address| address.addr == addr) else {
+/// The title above a server's settings, as in RocketMQ's mqadmin. It is only the address, unless the server is in
+/// `cluster_members`.
+fn title(addr: &str, cluster_members: &[BrokerAddress]) -> String {
+    let Some(this_broker) = cluster_members.iter().find(|address| address.addr == addr) else {
         return addr.to_owned();
     };
     if this_broker.id == 0 {
@@ -320,7 +323,7 @@ fn title(addr: &str, addresses: &[BrokerAddress]) -> String {
     let master = |address: &&BrokerAddress| {
         address.broker_name == this_broker.broker_name && address.id == 0
     };
-    let master = addresses
+    let master = cluster_members
         .iter()
         .find(master)
         .map_or("none", |address| &address.addr);
@@ -356,8 +359,8 @@ pub(crate) async fn update_config(cx: &Context, args: &UpdateBrokerConfigArgs) -
         .broker
         .as_ref()
         .is_some_and(|broker| broker.contains(':'));
-    // The slaves are updated too with `--updateAllBroker`, and for a new retention time, which a failover would
-    // otherwise undo. But a broker that is given by its address is changed alone.
+    // A new retention time also goes to the slaves, because a failover would otherwise undo it. But a broker that is
+    // given by its address is changed alone. `members` is empty if no slave is to be changed.
     let members = if args.update_all_broker || is_retention_time && !is_given_by_address {
         cx.list_brokers(None).await?
     } else {
@@ -416,7 +419,7 @@ fn address_warning(addr: &str, key: &str, value: &str) -> Option<String> {
     }
 }
 
-/// `broker` is a name or an address.
+/// `broker` is the name of a set, or the address of a member.
 async fn resolve_set_name(cx: &Context, broker: &str) -> Result<String, Failure> {
     if !broker.contains(':') {
         return Ok(broker.to_owned());

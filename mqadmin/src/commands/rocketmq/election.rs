@@ -1,6 +1,7 @@
-//! `electMaster` promotes a slave to master of its broker set. The request goes to the name servers if they elect the
-//! set's master (`enableControllerMode`), and otherwise to the slave itself. `cleanBrokerMetadata` makes those name
-//! servers forget a member of a set.
+//! `electMaster` promotes a slave to master of its broker set. For an elected set (`enableControllerMode`), the request
+//! goes to the name servers. For any other set, it goes to the slave itself.
+//!
+//! `cleanBrokerMetadata` makes the name servers forget a member of an elected set.
 
 use std::time::{Duration, Instant};
 
@@ -118,8 +119,8 @@ async fn check_cluster(cx: &Context, cluster: Option<&str>, set: &str) -> Result
     )))
 }
 
-/// Resolves `-b` to an address or a set's name. With `--brokerName`, `-b` is a brokerId, as in RocketMQ 5's mqadmin.
-async fn resolve_candidate(cx: &Context, args: &ElectMasterArgs) -> Result<String, Failure> {
+/// Returns the address of the slave to promote, or the name of its set if the user has chosen no slave.
+async fn resolve_slave_or_set(cx: &Context, args: &ElectMasterArgs) -> Result<String, Failure> {
     let Some(set) = &args.set else {
         refuse_without(args.cluster.is_some(), "--clusterName", "--brokerName")?;
         return Ok(args.broker.clone());
@@ -149,16 +150,15 @@ async fn resolve_candidate(cx: &Context, args: &ElectMasterArgs) -> Result<Strin
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(crate) async fn elect(cx: &Context, args: &ElectMasterArgs) -> Outcome {
-    let broker = &*resolve_candidate(cx, args).await?;
+    let slave_or_set = &*resolve_slave_or_set(cx, args).await?;
     // Read each member's ACL users now, to warn afterwards if the new master lacks some.
-    let users = UsersOfSet::read(cx, broker).await;
-    // Name servers without controller mode have no leader. That is an error only if `-a` names them.
+    let users = UsersOfSet::read(cx, slave_or_set).await;
+    // Name servers that hold no elections have no leader. That is an error only with `--controllerAddress`.
     let leader = match leader(cx, args.controllers.as_deref()).await {
         Err(failure) if args.controllers.is_some() => return Err(failure),
         answer => answer.ok(),
     };
-    // If the name servers' leader knows the set, by its name or by a member's address, the leader elects the master. If
-    // the user has named only the set, the leader also chooses the slave.
+    // The leader elects the master of any set that it knows. It also chooses the slave if the user has named none.
     if let Some(leader) = leader {
         let sets = cx
             .admin
@@ -168,7 +168,7 @@ pub(crate) async fn elect(cx: &Context, args: &ElectMasterArgs) -> Outcome {
         let candidate_id_in = |set: &ReplicasInfo| {
             let mut members = set.in_sync_replicas.iter().chain(&set.not_in_sync_replicas);
             members
-                .find(|member| member.broker_address == broker)
+                .find(|member| member.broker_address == slave_or_set)
                 .map(|member| member.broker_id)
         };
         let found = sets
@@ -176,11 +176,11 @@ pub(crate) async fn elect(cx: &Context, args: &ElectMasterArgs) -> Outcome {
             .map(|(name, set)| (name, candidate_id_in(set), set));
         if let Some((name, id, before)) = found
             .into_iter()
-            .find(|(name, id, _)| *name == broker || id.is_some())
+            .find(|(name, id, _)| *name == slave_or_set || id.is_some())
         {
             cx.admin.elect_member(&leader, name, id, args.force).await?;
             if cx.dry_run {
-                return Ok(Report::default().with_warnings(users.warning(broker)));
+                return Ok(Report::default().with_warnings(users.warning(slave_or_set)));
             }
             let by_force = id.is_some() && args.force;
             let (addr, elected) =
@@ -188,9 +188,10 @@ pub(crate) async fn elect(cx: &Context, args: &ElectMasterArgs) -> Outcome {
             return Ok(report(&addr, &elected).with_warnings(users.warning(&addr)));
         }
     }
-    let addr = match broker.contains(':') {
-        true => broker.to_owned(),
-        false => most_up_to_date_slave(cx, broker).await?,
+    // No leader knows the set, so ask the slave itself.
+    let addr = match slave_or_set.contains(':') {
+        true => slave_or_set.to_owned(),
+        false => most_up_to_date_slave(cx, slave_or_set).await?,
     };
     let elected = cx.admin.elect_master(&addr, args.force).await?;
     let old_master_line = match &elected.old_master {
@@ -285,11 +286,11 @@ async fn most_up_to_date_slave(cx: &Context, broker: &str) -> Result<String, Fai
         .into_iter()
         .filter(|member| member.broker_name == broker && member.id != 0)
         .collect();
-    let tables = cx
+    let runtimes = cx
         .map_concurrently(&slaves, |member| cx.admin.broker_runtime(&member.addr))
         .await;
-    let ends = slaves.iter().zip(tables).filter_map(|(member, table)| {
-        let stat = |key| table.as_ref().ok().map(|table| number(table, key));
+    let ends = slaves.iter().zip(runtimes).filter_map(|(member, runtime)| {
+        let stat = |key| runtime.as_ref().ok().map(|runtime| number(runtime, key));
         Some((
             (stat("commitLogEpoch")?, stat("commitLogMaxOffset")?),
             member,

@@ -294,7 +294,7 @@ async fn metrics_of(cx: &Context, member: &BrokerAddress) -> Result<(Value, Tota
             delay_stats.map_or(0.0, |data| data.stats_minute.tps),
         ),
     ]);
-    let days = BTreeMap::from([
+    let daily_counts = BTreeMap::from([
         ("normalOneDayInNum", count_yesterday("Put")),
         ("normalOneDayOutNum", count_yesterday("Get")),
         (
@@ -308,7 +308,7 @@ async fn metrics_of(cx: &Context, member: &BrokerAddress) -> Result<(Value, Tota
     ]);
     let value = json!({
         "runtimeEnv": {
-            // RocketMQ's tool takes this setting as the number of processors, which is its default there.
+            // RocketMQ's tool reports this setting, because in RocketMQ it defaults to the number of processors.
             "cpuNum": config.get("clientCallbackExecutorThreads"),
             "totalMemKBytes": runtime.get("totalMemKBytes"),
         },
@@ -318,7 +318,7 @@ async fn metrics_of(cx: &Context, member: &BrokerAddress) -> Result<(Value, Tota
                 "consumeQueueDiskRatio": runtime.get("consumeQueueDiskRatio"),
             },
             "tps": tps,
-            "oneDayNum": days,
+            "oneDayNum": daily_counts,
             "messageAverageSize": runtime.get("putMessageAverageSize"),
             "topicSize": topics.len(),
             "groupSize": groups.len(),
@@ -329,13 +329,7 @@ async fn metrics_of(cx: &Context, member: &BrokerAddress) -> Result<(Value, Tota
             "clientInfo": clients,
         },
     });
-    Ok((
-        value,
-        Totals {
-            tps,
-            daily_counts: days,
-        },
-    ))
+    Ok((value, Totals { tps, daily_counts }))
 }
 
 async fn export_metrics(cx: &Context, args: &ExportClusterArgs) -> Outcome {

@@ -102,7 +102,7 @@ async fn connections_of(
     broker: Option<&str>,
     group: &str,
 ) -> Result<FullConsumerConnection, Failure> {
-    // A group's brokers are found through its retry topic.
+    // The group's brokers are those of its retry topic, so an unreached set of that topic may hide members.
     if broker.is_none() {
         cx.record_unreached_sets_of_topic(&name::retry_topic(group))
             .await?;
@@ -114,6 +114,7 @@ async fn connections(cx: &Context, args: &ConsumerConnectionArgs) -> Outcome {
     let found = connections_of(cx, args.broker.as_deref(), &args.group).await?;
     let members = found.connection_set.iter();
     let members: Vec<_> = members
+        // `extras.of` returns the client's version.
         .map(|connection| (connection, found.extras.of(connection)))
         .collect();
     let or_empty = |value: Option<String>| value.unwrap_or_default();
@@ -203,7 +204,7 @@ async fn producers(cx: &Context, args: &ProducerArgs) -> Outcome {
     Ok(Report::new(json_of(&found)).lines(lines))
 }
 
-/// A queue counts as blocked after this time without consuming its cached messages, or without getting its lock.
+/// A queue counts as blocked if its consumer takes this long to process a fetched message, or to get the queue's lock.
 const BLOCKED_MS: i64 = 60_000;
 
 async fn status(cx: &Context, args: &ConsumerStatusArgs) -> Outcome {

@@ -1,6 +1,7 @@
-//! The `queryMsgBy…` commands: find messages by id, key or offset, and show which groups have consumed them (their
-//! "tracks"). In this file, a *broker's id* is a message's offset id. A *producer's id* is RocketMQ's "unique key", and
-//! is looked up in a topic's index.
+//! The `queryMsgBy…` commands find messages by id, key or offset. A message's *tracks* say which groups have consumed
+//! it. Some commands can also resend the message, or have a chosen consumer process it.
+//!
+//! RocketMQ calls the producer's id of a message its "unique key". That id is looked up in a topic's index.
 
 use std::fmt;
 use std::str::FromStr;
@@ -205,10 +206,10 @@ impl FromStr for KeyType {
     }
 }
 
-fn state_name(state: TrackState, failed: Option<FailureOutcome>) -> &'static str {
+fn state_name(state: TrackState, failed_delivery: Option<FailureOutcome>) -> &'static str {
     match state {
-        _ if failed == Some(FailureOutcome::DeadLetter) => "DEAD_LETTER",
-        _ if failed == Some(FailureOutcome::Retried) => "RETRIED",
+        _ if failed_delivery == Some(FailureOutcome::DeadLetter) => "DEAD_LETTER",
+        _ if failed_delivery == Some(FailureOutcome::Retried) => "RETRIED",
         TrackState::Consumed => "CONSUMED",
         TrackState::ConsumedButFiltered => "CONSUMED_BUT_FILTERED",
         TrackState::Pull => "PULL",
@@ -254,7 +255,7 @@ fn describe_with_body(display: &BodyDisplay, report: Report, message: &Delivery)
 pub(crate) struct Track {
     pub(crate) group: String,
     pub(crate) state: &'static str,
-    /// Why the state is unknown, or the verdict of the group's filter on the message.
+    /// Why the state is unknown. The field is also used for the verdict of the group's filter, which is no error.
     pub(crate) error: Option<String>,
 }
 
@@ -400,8 +401,8 @@ async fn send_again(cx: &Context, message: &Delivery) -> Outcome {
     Ok(Report::new(json!({ "original": id, "sent": receipt_json(&receipt) })).line(line))
 }
 
-/// Looks `id` up as a broker's id, and then as a producer's id. Of several messages with that producer's id, returns
-/// the earliest.
+/// Looks `id` up as an offset id, and then as a producer's id. Of several messages with that producer's id, returns the
+/// earliest.
 async fn find_by_any_id(
     cx: &Context,
     args: &QueryMsgByIdArgs,
@@ -414,8 +415,8 @@ async fn find_by_any_id(
     let may_be_producer_id = id.len() >= 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
     let topics = match args.topic.as_deref() {
         Some(topic) => vec![topic.to_owned()],
-        // Do not search all topics if the id cannot be a producer's id, or is known to be a broker's. An error with a
-        // response code shows that it is a broker's id: a broker has answered at the address that the id encodes.
+        // Search all topics only for a possible producer's id. If the error has a response code, `id` is an offset id,
+        // because a broker has answered at the address that it encodes.
         None if !may_be_producer_id || offset_id_error.code().is_some() => {
             return Err(offset_id_error.into());
         }
@@ -431,7 +432,7 @@ async fn find_by_any_id(
         .map_concurrently(&topics, |topic| cx.admin.message_by_unique_id(topic, id))
         .await;
     let (found, failed): (Vec<_>, Vec<_>) = found.into_iter().partition(Result::is_ok);
-    // Prefer the copy in the real topic: a message may first wait in a system topic.
+    // A delayed or transactional message first waits in a system topic. Prefer the copy in its own topic.
     let first = found.into_iter().flatten().flatten().min_by_key(|message| {
         (
             name::is_system_topic(message.record().topic()),

@@ -1,5 +1,6 @@
 //! Warns after `mqadmin electMaster` if the new master lacks access-control users that another member of its broker set
-//! has. A slave can lack users if it was disconnected from its master, or if either of them runs mini-MQ 0.1.3.
+//! has. A slave can lack users if it was disconnected from its master, or if either runs mini-MQ 0.1.3, which does not
+//! replicate users.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -22,8 +23,7 @@ pub(super) struct UsersOfSet {
 }
 
 impl UsersOfSet {
-    /// `broker` is the name of the set, or the address of a member. A member is left out if its request fails for
-    /// another reason than denied access.
+    /// `broker` is the name of the set, or the address of a member. Errors other than denied access are ignored.
     pub(super) async fn read(cx: &Context, broker: &str) -> Self {
         let registered = cx.list_brokers(None).await.unwrap_or_default();
         let member = registered.iter().find(|address| address.addr == broker);

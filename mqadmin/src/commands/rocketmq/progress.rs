@@ -75,6 +75,7 @@ pub(crate) async fn progress(cx: &Context, args: &ConsumerProgressArgs) -> Outco
             "--sort sorts the list of all groups: leave out -g".to_owned(),
         ));
     }
+    // The group's brokers are those of its retry topic.
     cx.record_unreached_sets_of_topic(&name::retry_topic(group))
         .await?;
     let sets = SetFilter::of_cluster(cx, args.cluster.as_deref()).await?;
@@ -87,7 +88,7 @@ pub(crate) async fn progress(cx: &Context, args: &ConsumerProgressArgs) -> Outco
         sets.contains(&queue.broker_name) && topic.is_none_or(|topic| queue.topic == topic)
     };
     let stats = group_stats(cx, group, topic).await;
-    // Warn of lost messages even if the stats could not be read: a group without offsets may have lost messages too.
+    // Warn of messages that were removed unconsumed. Do so before `stats?`, which fails for a group without offsets.
     for loss in losses::fetch_for_group(cx, group, args.cluster.as_deref()).await {
         if topic.is_none_or(|topic| loss.topic == topic) {
             cx.reach.warn(loss.description);
@@ -100,18 +101,22 @@ pub(crate) async fn progress(cx: &Context, args: &ConsumerProgressArgs) -> Outco
     } else {
         BTreeMap::new()
     };
-    let mut pop_queues = match cx.admin.received_queues(group).await {
+    let mut received_queues = match cx.admin.received_queues(group).await {
         Err(Error::GroupNotFound { .. }) => Vec::new(),
         answer => answer?,
     };
-    pop_queues.retain(|row| is_selected(&row.queue));
-    pop_queues.retain(|row| {
+    received_queues.retain(|row| is_selected(&row.queue));
+    // Hide empty retry queues.
+    received_queues.retain(|row| {
         row.waiting + row.in_flight > 0 || !row.queue.topic.starts_with(name::RETRY_PREFIX)
     });
     // A queue in receive mode has no single consumer offset. In its place the broker reports the maximum offset minus
     // the lag, so that RocketMQ's tools compute the right lag. Show the oldest unacknowledged offset instead.
-    let oldest_unacked =
-        BTreeMap::from_iter(pop_queues.iter().map(|row| (&row.queue, row.oldest_offset)));
+    let oldest_unacked = BTreeMap::from_iter(
+        received_queues
+            .iter()
+            .map(|row| (&row.queue, row.oldest_offset)),
+    );
     let queues: Vec<_> = stats
         .offset_table
         .iter()
@@ -136,8 +141,8 @@ pub(crate) async fn progress(cx: &Context, args: &ConsumerProgressArgs) -> Outco
         "consumeTps": tps,
     });
     let mut report = Report::default().columns(&queues, &columns);
-    if !pop_queues.is_empty() {
-        json["received"] = json_rows(&pop_queues, consume_mode::COLUMNS);
+    if !received_queues.is_empty() {
+        json["received"] = json_rows(&received_queues, consume_mode::COLUMNS);
         report = report
             .line("")
             .line(if dialect::is_plain_mode() {
@@ -145,7 +150,7 @@ pub(crate) async fn progress(cx: &Context, args: &ConsumerProgressArgs) -> Outco
             } else {
                 "It receives single messages:"
             })
-            .columns(&pop_queues, consume_mode::COLUMNS);
+            .columns(&received_queues, consume_mode::COLUMNS);
     }
     // In plain mode the caller is always `group describe`, which prints the totals itself.
     if dialect::is_plain_mode() {
@@ -161,6 +166,7 @@ pub(crate) async fn progress(cx: &Context, args: &ConsumerProgressArgs) -> Outco
 struct QueueProgress<'a> {
     queue: &'a MessageQueue,
     offsets: &'a OffsetWrapper,
+    /// The consumer offset, or the oldest unacknowledged offset in receive mode.
     offset: i64,
     lag: i64,
     client: Option<&'a str>,
@@ -229,6 +235,7 @@ async fn progress_of_all(cx: &Context, args: &ConsumerProgressArgs) -> Outcome {
             plain_cell(row.lag_messages)
         }),
     ];
+    // With `false`, these columns appear only in JSON.
     columns.extend(lag_details(false));
     Ok(Report::default()
         .columns(&groups, &columns)
