@@ -25,7 +25,7 @@ const MAX_BODY: u64 = 64 << 20;
 
 type NumberedLine = Result<(u64, Vec<u8>), Failure>;
 type ReadResult = Result<(Message, MessageOrigin), Failure>;
-/// The messages from the reading thread. It stops after sending an error.
+/// The messages from the reading thread, which stops after sending an error.
 pub(super) type Messages = mpsc::Receiver<ReadResult>;
 
 /// What one message of a file is.

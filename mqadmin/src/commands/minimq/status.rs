@@ -66,6 +66,7 @@ struct TopArgs {
     count: usize,
 }
 
+/// A column without a heading appears only in JSON, and one without a JSON key only in text.
 pub(crate) const BROKER_COLUMNS: &[Column<BrokerState>] = &[
     ("#Cluster", "cluster", |row| {
         plain_cell(&*row.address.cluster)
@@ -105,7 +106,7 @@ pub(crate) const BROKER_COLUMNS: &[Column<BrokerState>] = &[
     }),
 ];
 
-/// Omits the last column, the replication lag, if there are no slaves.
+/// Omits the last column, the replication lag, if there are no slaves. Omits `#Behind` in plain mode.
 fn broker_columns(brokers: &[BrokerState]) -> Vec<Column<BrokerState>> {
     let has_slaves = brokers.iter().any(|broker| broker.address.id != 0);
     let mut columns = BROKER_COLUMNS[..BROKER_COLUMNS.len() - usize::from(!has_slaves)].to_vec();
@@ -113,6 +114,7 @@ fn broker_columns(brokers: &[BrokerState]) -> Vec<Column<BrokerState>> {
     columns
 }
 
+/// The columns that `screen_columns` may drop on a narrow terminal.
 pub(crate) const DROPPABLE_BROKER_COLUMNS: &[&str] = &["#Cluster", "#Behind", "#Version"];
 
 /// The `count` groups that lag most, and error lines for what could not be read.
@@ -242,11 +244,11 @@ async fn status(cx: &Context, args: &StatusArgs) -> Outcome {
             .iter()
             .filter_map(|broker| Some((&broker.state, broker.notice()?))),
     );
-    // `failures` mark the report as incomplete, whereas `problems` are only printed. A server that has answered and
-    // reported its own problem belongs to `problems`.
+    // Servers that report a problem go to `problems`. Servers whose state could not be read go to `failures`, which
+    // make the report incomplete.
     let (mut problems, failures): (Vec<_>, Vec<_>) =
         notices.partition(|(state, _)| matches!(state, Health::Reported(_)));
-    // A proxy that is down belongs to `problems` too: its state comes from the name servers, so no data is missing.
+    // A proxy that is down goes to `problems`: its state comes from the name servers, so no data is missing.
     problems.extend(proxies.iter().filter_map(|proxy| {
         Some((
             &proxy.state,

@@ -132,7 +132,7 @@ fn update_progress_bar(bar: &ProgressBar, progress: RecoveryProgress) {
 fn verify(store: &Store) -> Outcome {
     let reader = open(store)?;
     let bar = byte_progress_bar();
-    // The journal's records are in the commit log, so they are checked during the same scan.
+    // The journal is part of the commit log, so `verify_and_show` passes each record that it reads to `journal`.
     let mut journal = JournalCheck::new(Path::new(&store.dir)).map_err(store_failure)?;
     let report = verify_and_show(
         &reader,
@@ -144,26 +144,26 @@ fn verify(store: &Store) -> Outcome {
     let end = report.log.end.get();
     let journal_findings = journal.findings(report.log_min.get());
     let obstacles = obstacles_to_start(&reader).into_iter();
-    let mut other_findings = Vec::from_iter(obstacles.map(|error| format!("no start: {error}")));
-    other_findings.extend_from_slice(&journal_findings);
-    let listed_other_findings = || other_findings.iter().take(MAX_LISTED_FINDINGS).cloned();
+    let mut start_findings = Vec::from_iter(obstacles.map(|error| format!("no start: {error}")));
+    start_findings.extend_from_slice(&journal_findings);
+    let listed_start_findings = || start_findings.iter().take(MAX_LISTED_FINDINGS).cloned();
     let findings: Vec<String> = report
         .findings
         .list
         .iter()
         .map(ToString::to_string)
-        .chain(listed_other_findings())
+        .chain(listed_start_findings())
         .collect();
     // Some findings are normal after a crash, or in a copy of a running store, and a broker repairs them at startup.
-    // `damage` leaves those out. It returns a list of the real damage, which may be truncated, and the full count.
+    // Those do not count as damage. The list of damage may be truncated, but its total is complete.
     let (damage, damage_total) = report.findings.damage();
     let damage: Vec<String> = damage
         .iter()
         .map(ToString::to_string)
-        .chain(listed_other_findings())
+        .chain(listed_start_findings())
         .collect();
-    let damage_total = damage_total + other_findings.len() as u64;
-    let is_intact = report.is_sound() && other_findings.is_empty();
+    let damage_total = damage_total + start_findings.len() as u64;
+    let is_intact = report.is_sound() && start_findings.is_empty();
     let needs_recovery = !is_intact && damage_total == 0;
     let json = json!({
         "sound": is_intact,
@@ -181,7 +181,7 @@ fn verify(store: &Store) -> Outcome {
         "index": { "files": report.index.files, "matched": report.index.matched, "behind": report.index.behind },
         "journal": { "records": journal.records(), "gaps": journal_findings.len() },
         "findings": findings,
-        "findingsTotal": report.findings.total + other_findings.len() as u64,
+        "findingsTotal": report.findings.total + start_findings.len() as u64,
     });
     let mut out = with_summary(Report::new(json), &report);
     if is_intact {
@@ -208,13 +208,13 @@ fn verify(store: &Store) -> Outcome {
     if more > 0 {
         out = out.line(format!("and {more} more"));
     }
-    // Damage in the journal can keep a broker from starting, and a damaged range may have been a journal record. If the
-    // journal check has found nothing missing, tell the user that a start is safe.
+    // If a damaged range may have held a journal record, tell the user that a broker can still start, provided that
+    // the journal has no gap and there is no other obstacle.
     let may_affect_journal = report.log.damaged.iter().any(|range| {
         let record = range.record.as_ref();
         record.is_none_or(|record| record.topic == JOURNAL_TOPIC)
     });
-    if other_findings.is_empty() && may_affect_journal {
+    if start_findings.is_empty() && may_affect_journal {
         out = out.line(
             "a broker can start with this store: its journal needs none of the damaged parts. They stay until \
              retention deletes their files",
@@ -322,7 +322,7 @@ fn dump(cx: &Context, args: &StoreDumpArgs) -> Outcome {
         return Err(failure);
     }
     let mut out = Report::already_printed();
-    // Report the damaged ranges, and any torn write at the end of the log (`cut`).
+    // There is no report if `--max` has stopped the scan.
     if let Some(report) = report {
         for range in &report.damaged {
             out = out.with_failure(format!(

@@ -18,14 +18,14 @@ pub(crate) struct LogLine {
     pub(super) text: String,
 }
 
-/// A filter's hash and size, and what was observed in its runs so far. A `--where` expression has a summary too, but
-/// without omitted log lines or unread parameters.
+/// A filter's hash and size, and what was observed in its runs so far. A `--where` expression has only hash and size.
 #[derive(Default)]
 pub(crate) struct Summary {
     /// SHA-256 in hexadecimal.
     pub(super) hash: String,
-    /// Bytes of the binary form.
+    /// The size in bytes of the module in binary format, or of the expression.
     pub(super) size: usize,
+    /// How many lines the filter has logged beyond the limit.
     pub(super) omitted_log_lines: u64,
     pub(super) unread_parameters: Vec<String>,
 }
@@ -39,6 +39,7 @@ pub(super) fn read_module(path: &str) -> Result<Bytes, Failure> {
         )));
     }
     let module = std::fs::read(path).map_err(read_failure)?;
+    // A module in text format may be UTF-16, or have a byte order mark. A binary one passes unchanged.
     Ok(user_text::decode(&module).into_owned().into())
 }
 
@@ -133,6 +134,7 @@ mod engine {
         }
 
         pub(crate) fn keeps(&mut self, message: &MessageView) -> Result<bool, String> {
+            // An instance is spent once it has failed or uses too much memory.
             let instance = match self.instance.take().filter(|instance| !instance.is_spent()) {
                 Some(instance) => instance,
                 None => instantiate(&self.filter, self.context.clone(), self.deployment.clone())

@@ -31,8 +31,8 @@ pub(super) enum KeyListing {
     Changed,
 }
 
-/// Returns a report of the targeted brokers' settings, and a map from each non-default key to the source of its value.
-/// The map is `None` if several brokers answer, or if the broker reports no sources, as with RocketMQ and earlier
+/// Returns a report of the targeted brokers' settings, and the origin of each changed key's value, such as the command
+/// line. The origins are `None` if several brokers answer, or if the broker reports none, as with RocketMQ and earlier
 /// releases of mini-MQ.
 pub(super) async fn describe(
     cx: &Context,
@@ -147,16 +147,16 @@ async fn alter_catalog(
         .iter()
         .map(|Setting { key, value }| (key, Some(value)));
     let changes = new_values.chain(unset.iter().map(|key| (key, None)));
-    let report = change_each(cx, target, changes, async |key, value| {
+    let report = change_keys(cx, target, changes, async |key, value| {
         if RETENTION_KEYS.contains(&key.as_str()) {
             confirm_retention_change(cx, catalog, key, value).await?;
         }
         set_cluster_key(&cx.admin, &catalog.proposer, key, value.map(String::as_str)).await?;
-        let subject = ChangedEntries::BrokerKey(key);
+        let entries = ChangedEntries::BrokerKey(key);
         let ApplyOutcome {
             brokers: masters,
             failures,
-        } = wait_until_applied(cx, catalog, subject).await;
+        } = wait_until_applied(cx, catalog, entries).await;
         let sets = catalog
             .sets
             .values()
@@ -168,13 +168,13 @@ async fn alter_catalog(
         .lines(brokers.iter().map(|addr| updated_line(addr)))
         .with_failures(failures))
     });
-    let outlook = match settings {
+    let closing_line = match settings {
         [] => "Each broker now uses its own value, and so do later members and sets.",
         _ => {
             "The catalog has the change, so it also holds for later members and sets, and after a restore."
         }
     };
-    Ok(report.await?.line(outlook))
+    Ok(report.await?.line(closing_line))
 }
 
 /// Asks for confirmation if the change would delete messages. `hours` is the new retention time, or `None` for
@@ -207,10 +207,10 @@ async fn confirm_retention_change(
 }
 
 async fn alter_locally(cx: &Context, target: &Target, settings: &[Setting]) -> Outcome {
-    // Resolve the addresses first: the change may alter the addresses that the brokers advertise.
+    // Look up the brokers for the warnings below now, because the change may alter the addresses that they advertise.
     let brokers = target.members(&cx.fresh()).await?;
     let changes = settings.iter().map(|Setting { key, value }| (key, value));
-    let report = change_each(cx, target, changes, async |key, value| {
+    let report = change_keys(cx, target, changes, async |key, value| {
         let args = UpdateBrokerConfigArgs {
             target: target.clone(),
             key: key.clone(),
@@ -241,7 +241,7 @@ async fn alter_locally(cx: &Context, target: &Target, settings: &[Setting]) -> O
     Ok(report)
 }
 
-async fn change_each<'k, V>(
+async fn change_keys<'k, V>(
     cx: &Context,
     target: &Target,
     changes: impl Iterator<Item = (&'k String, V)>,

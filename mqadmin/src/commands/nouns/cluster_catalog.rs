@@ -121,7 +121,7 @@ async fn join(cx: &Context, JoinArgs { set, prefer }: &JoinArgs) -> Outcome {
         broker: Some(set.clone()),
         cluster: None,
     };
-    let lagging = match target.catalog(cx).await? {
+    let apply_failures = match target.catalog(cx).await? {
         Some(catalog) => {
             wait_until_applied(cx, &catalog, ChangedEntries::Kinds(Kind::ALL))
                 .await
@@ -140,7 +140,7 @@ async fn join(cx: &Context, JoinArgs { set, prefer }: &JoinArgs) -> Outcome {
         &outcome.differences,
         std::slice::from_ref(set),
     )
-    .with_failures(lagging)
+    .with_failures(apply_failures)
     .line(format!(
         "{set} {result} the catalog of {}",
         candidate.master.cluster

@@ -12,7 +12,8 @@ use crate::operations::catalog::fence::{Fence, set_fence, sets_behind_fence};
 use crate::output::report::{Report, warn};
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
-/// When an old site comes back, it serves clients until it is fenced. So the pause between attempts is short.
+/// The pause between the attempts of `--wait`. It is short, because a site that comes back after an outage serves
+/// clients until it is fenced.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
 
 pub(super) const FENCE: CommandSpec = CommandSpec {
@@ -76,7 +77,8 @@ async fn attempt(cx: &Context, args: &FenceArgs) -> Result<Report, Failure> {
     if cx.dry_run {
         return Ok(report.line(format!("{site} would be {state}")));
     }
-    let behind = sets_behind_fence(cx, &cluster, &version).await?;
-    let result = behind.is_empty().then(|| format!("{site} is {state}"));
-    Ok(report.lines(result).with_failures(behind))
+    // Wait for the sets to apply the change. Each set that does not is a failure.
+    let failures = sets_behind_fence(cx, &cluster, &version).await?;
+    let result = failures.is_empty().then(|| format!("{site} is {state}"));
+    Ok(report.lines(result).with_failures(failures))
 }

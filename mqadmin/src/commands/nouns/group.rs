@@ -148,6 +148,7 @@ impl GroupArgs {
 async fn create(cx: &Context, args: &GroupArgs) -> Outcome {
     let changes = args.changes(&[])?;
     let target = args.target.or_only_cluster(cx).await?;
+    // "created" or "already exists".
     let result_verb = changes
         .check_create_and_describe(cx, Kind::Group, &args.name, &target)
         .await?;
@@ -191,7 +192,7 @@ pub(super) async fn change(
     .await
 }
 
-/// Writes `changes` to the group, which is created if necessary. Keys that are not fixed fields become attributes.
+/// Writes `changes` to the group, which is created if necessary. Keys not named below become attributes.
 async fn write_changes(
     cx: &Context,
     name: &str,
@@ -258,7 +259,7 @@ async fn describe(cx: &Context, DescribeArgs { group, cluster }: &DescribeArgs) 
         .ok()
         .and_then(|(mut groups, _)| groups.pop())
         .unwrap_or_default();
-    let state = summary_line(group, &found.sets, &members, &lag);
+    let summary = summary_line(group, &found.sets, &members, &lag);
     let filters = match attached {
         Ok(attached) if attached.is_empty() => Report::new(json!([])),
         Ok(attached) => attachments_table(&attached),
@@ -272,7 +273,7 @@ async fn describe(cx: &Context, DescribeArgs { group, cluster }: &DescribeArgs) 
     ];
     let settings = settings::table(&found.sets);
     Ok(
-        describe_report(cx, json!({ "group": group }), state, settings, sections)
+        describe_report(cx, json!({ "group": group }), summary, settings, sections)
             .with_failures(found.failures),
     )
 }
@@ -369,6 +370,7 @@ async fn create_if_missing(
 ) -> Result<(), Failure> {
     // Check the topic first, so that a mistyped topic creates no group.
     target.brokers_with_topic(cx, topic).await?;
+    // If the cluster is not known, as when there are several, seek without creating the group.
     let Ok(target) = target.or_only_cluster(cx).await else {
         return Ok(());
     };

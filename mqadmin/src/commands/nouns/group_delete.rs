@@ -18,7 +18,7 @@ use crate::queries::by_set::Kind;
 use crate::queries::lag;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
-/// How many idle groups are named in the warning that precedes the confirmation prompt.
+/// How many idle groups a dry run names. The user sees them before confirming, because a dry run precedes the prompt.
 const MAX_NAMED_GROUPS: usize = 10;
 
 pub(super) const DELETE: CommandSpec = CommandSpec {
@@ -61,6 +61,7 @@ async fn delete(cx: &Context, args: &DeleteArgs) -> Outcome {
     for (group, result) in groups.iter().zip(results.await) {
         report = match result {
             Ok(done) => {
+                // A warning means that the group was not found.
                 deleted.extend(done.warning.is_none().then_some(group));
                 report
                     .with_warnings(done.warning)
@@ -104,8 +105,8 @@ async fn idle_groups(
 
 async fn delete_one(cx: &Context, target: &Target, group: &str, with_offsets: bool) -> Outcome {
     let done = delete_group(cx, target, group, with_offsets).await?;
-    // A warning means that the group's settings were not found. With `--with-offsets`, leftover offsets may still have
-    // been deleted, so that case does not count as "found nothing".
+    // A warning means that the group was not found. With `--with-offsets`, its leftover offsets may still have been
+    // deleted, so that case does not count as "found nothing".
     let result_verb = if done.warning.is_some() {
         "does not exist"
     } else {

@@ -1,5 +1,6 @@
-//! `mqadmin user grant` and `user revoke`, which edit the entries of a user's access policy. A broker replaces all
-//! entries of a resource at once, so both verbs read the entries, change their actions, and write them back.
+//! `mqadmin user grant` and `user revoke`, which edit a user's access policy. Each *entry* of the policy allows or
+//! denies actions on one resource. A broker replaces all entries for a resource at once, so both verbs read the
+//! entries, change their actions, and write them back.
 
 use std::collections::BTreeSet;
 
@@ -17,6 +18,7 @@ use crate::options::values::{List, WrongValue};
 use crate::queries::settings::policy_type;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
+/// A user may also have a `Default` policy, which these verbs leave alone.
 const POLICY_TYPE: &str = "Custom";
 const ALL: &str = "All";
 
@@ -121,7 +123,7 @@ impl RightArgs {
         if self.deny { "Deny" } else { "Allow" }
     }
 
-    fn has_decision(&self, entry: &PolicyEntryInfo) -> bool {
+    fn has_same_decision(&self, entry: &PolicyEntryInfo) -> bool {
         entry.decision.eq_ignore_ascii_case(self.decision())
     }
 
@@ -149,7 +151,7 @@ impl RightArgs {
     }
 
     /// Applies `edit` to the entries of each resource, at each broker. Entries left without actions are deleted.
-    async fn edit(
+    async fn edit_entries(
         &self,
         cx: &Context,
         result_text: &str,
@@ -258,7 +260,7 @@ async fn grant(cx: &Context, GrantArgs { right, source_ip }: &GrantArgs) -> Outc
             if BTreeSet::from_iter(&entry.source_ips) != BTreeSet::from_iter(&addresses) {
                 continue;
             }
-            if right.has_decision(entry) {
+            if right.has_same_decision(entry) {
                 granted.append(&mut actions_of(entry));
                 entry.actions.clear();
             } else {
@@ -272,13 +274,13 @@ async fn grant(cx: &Context, GrantArgs { right, source_ip }: &GrantArgs) -> Outc
         entry.source_ips.clone_from(&addresses);
         entries.push(entry);
     };
-    right.edit(cx, "granted", add).await
+    right.edit_entries(cx, "granted", add).await
 }
 
 async fn revoke(cx: &Context, right: &RightArgs) -> Outcome {
     let target = right.target.or_only_cluster(cx).await?;
     let is_match = |entry: &PolicyEntryInfo| {
-        right.has_decision(entry) && !actions_of(entry).is_disjoint(&right.actions)
+        right.has_same_decision(entry) && !actions_of(entry).is_disjoint(&right.actions)
     };
     for resource in right.resources() {
         let what = format!(
@@ -296,7 +298,7 @@ async fn revoke(cx: &Context, right: &RightArgs) -> Outcome {
             entry.actions = collapse_actions(&(&actions_of(entry) - &right.actions));
         }
     };
-    let report = right.edit(cx, "revoked", remove).await?;
+    let report = right.edit_entries(cx, "revoked", remove).await?;
     // After revoking an Allow, ask one of the changed brokers whether another rule still allows the actions.
     let changed_broker = report.json()["brokers"][0].as_str().map(str::to_owned);
     Ok(

@@ -159,10 +159,10 @@ pub(super) async fn describe_set(
     cx: &Context,
     master: &BrokerAddress,
 ) -> Vec<(&'static str, Report)> {
-    let membership = cx.admin.catalog_standing(&master.addr).await;
-    let Some(entry) = membership
+    let standing = cx.admin.catalog_standing(&master.addr).await;
+    let Some(entry) = standing
         .ok()
-        .and_then(|mut membership| membership.sets.remove(&master.broker_name))
+        .and_then(|mut standing| standing.sets.remove(&master.broker_name))
     else {
         return Vec::new();
     };

@@ -60,7 +60,7 @@ async fn search(cx: &Context, args: &SearchArgs) -> Outcome {
         return find(cx, topic, scan).await;
     };
     let selection = &Selection::new(&scan.period, &scan.content)?;
-    let search = KeySearch {
+    let search_everywhere = KeySearch {
         key,
         topic,
         selection,
@@ -68,15 +68,16 @@ async fn search(cx: &Context, args: &SearchArgs) -> Outcome {
     };
     let Some(topic) = topic else {
         cx.record_all_unreached_sets(Needs::AnyMember).await?;
-        return Ok(locations_report(search.run(cx).await?, selection));
+        return Ok(locations_report(
+            search_everywhere.run(cx).await?,
+            selection,
+        ));
     };
     cx.record_unreached_sets_of_topic(topic).await?;
-    // Two kinds of lookup exist. `search.run` finds messages at any *location* (a queue, a timer, a retry and so on),
-    // but not all brokers support it. `search_queues` looks only in the topic's queues. The cases are:
-    // - A search by key on a terminal shows the result of `search.run`.
-    // - Any other search shows the result of `search_queues`, with the locations added.
-    // - If `search.run` is unavailable, only the queues are searched.
-    match search
+    // `search_queues` looks only in the topic's queues. `search_everywhere` also finds timed messages, retries and
+    // dead letters, and tells each one's *location*, but not all brokers support it. Its result is the whole report
+    // only for `--key` on a terminal. Otherwise it supplements the report of `search_queues`.
+    match search_everywhere
         .run(cx)
         .await
         .ok()
@@ -261,8 +262,8 @@ async fn search_queues(cx: &Context, args: &SearchArgs, topic: &str, key: &str) 
         .with_failures(failures))
 }
 
-/// One line per group that says whether it has consumed the message. `tracks` has each group's state as a RocketMQ
-/// code. A terminal gets plain words instead, also for groups without members.
+/// One line per group that says whether it has consumed the message. Scripts get the RocketMQ code from `tracks`, and
+/// a terminal gets plain words.
 async fn track_lines(cx: &Context, message: &Delivery, tracks: &[Track]) -> Vec<String> {
     let states = if cx.is_on_terminal() {
         group_states(cx, message).await

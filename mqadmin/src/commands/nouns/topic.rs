@@ -304,6 +304,7 @@ async fn sizes_section(cx: &Context, topic: &str, sets: &[BrokerSetSettings]) ->
     };
     let notice = omits_queues
         .then(|| format!("{heading} leaves out empty queues that take no new messages."));
+    // A column with an empty heading appears only in JSON.
     let on_terminal = |heading| if cx.is_on_terminal() { heading } else { "" };
     let table = Report::default().with_failures(failures).columns(
         &rows,
