@@ -28,8 +28,8 @@ pub(crate) async fn current_hours_if_shortened(
     if let Some(before) = reserve_hours(topic).filter(|before| new_hours.max(0) < *before) {
         return Ok(Some(before));
     }
-    // The current retention may also come from the broker's configuration or its archive, so ask the broker. In its
-    // preview, `topics` is the number of topics whose retention would get shorter.
+    // The current retention may also come from the broker's configuration or archive, so ask the broker to preview the
+    // change. `preview.topics` counts the topics whose retention would get shorter.
     let change = format!("+reserve.time={new_hours}");
     match cx
         .admin
@@ -41,7 +41,8 @@ pub(crate) async fn current_hours_if_shortened(
     }
 }
 
-/// Asks the user for confirmation, unless every broker's `preview` shows that no retention gets shorter.
+/// Calls `preview` for each broker. Asks the user for confirmation if a retention would get shorter, or a preview
+/// fails.
 pub(crate) async fn confirm<'a, F>(
     cx: &Context,
     brokers: &'a [String],
@@ -50,7 +51,7 @@ pub(crate) async fn confirm<'a, F>(
 where
     F: Future<Output = Result<PreviewExpiryResponse, Error>>,
 {
-    if !is_previewed(cx) {
+    if !would_show_or_ask(cx) {
         return Ok(());
     }
     let loss = RetentionLoss::from_previews(brokers, cx.map_concurrently(brokers, preview).await);
@@ -59,14 +60,17 @@ where
     })
 }
 
-/// Called before the retention `key` is removed from the catalog, so that each broker's own value applies again. Asks
-/// for confirmation if a broker's own value is shorter than the current one, or unknown.
+/// Asks the user to confirm the removal of the retention setting `key` from the catalog, if that may shorten a
+/// retention.
+///
+/// Each broker then falls back to the value in its own configuration. A shorter value deletes nothing in this case,
+/// because it applies only to new messages.
 pub(crate) async fn confirm_unset(
     cx: &Context,
     brokers: &[String],
     key: &str,
 ) -> Result<(), Failure> {
-    if !is_previewed(cx) {
+    if !would_show_or_ask(cx) {
         return Ok(());
     }
     let change_at = async |addr: &String| {
@@ -101,7 +105,7 @@ pub(crate) async fn confirm_unset(
     )
 }
 
-fn is_previewed(cx: &Context) -> bool {
+fn would_show_or_ask(cx: &Context) -> bool {
     cx.dry_run || confirmation::should_ask(&cx.common)
 }
 

@@ -1,5 +1,5 @@
-//! Reads the existing settings of a topic or consumer group before an update. The *targets* are the masters to be
-//! updated. If a target has no copy yet, another set's copy serves as the *template* for it.
+//! Reads the copies of a topic or consumer group before an update, so that its settings can spread to the sets that
+//! have no copy yet. In this file, the *targets* are the masters to be updated.
 
 use std::collections::BTreeMap;
 
@@ -81,8 +81,8 @@ impl<T: NamedConfig> Copies<T> {
         Ok(())
     }
 
-    /// The attribute changes (`+key` to set, `-key` to remove) to send to the master at `addr`: the `requested` ones,
-    /// plus the template's attributes if that master has no copy yet.
+    /// The attribute changes to send to the master at `addr`: the `requested` ones, plus the attributes of `any_copy`
+    /// if that master has no copy yet.
     pub(super) fn attribute_changes(
         &self,
         addr: &str,
@@ -104,9 +104,9 @@ impl<T: NamedConfig> Copies<T> {
                     .or_insert_with(|| value.clone());
             }
         }
-        // Drop the removal of a key that this master lacks but other sets still have. This happens when the user
-        // repeats a command that missed a set, and this master would reject the removal. If no set has the key, it may
-        // be mistyped, so keep the removal for the broker to reject.
+        // A master rejects the removal of a key that it lacks. If another set still has the key, the user is probably
+        // repeating a command that missed that set, so do not send the removal to this master. If no set has the key,
+        // it may be mistyped, so let the master reject it.
         changes.retain(|prefixed_key, _| {
             let Some(key) = prefixed_key.strip_prefix('-') else {
                 return true;

@@ -26,8 +26,8 @@ use crate::queries::topics::reserve_hours;
 
 /// A topic's configuration at each broker set before and after a change.
 ///
-/// In a cluster with a catalog, the maps are keyed by set name, because a set may be down. Otherwise they are keyed by
-/// the master's address.
+/// Without a catalog, `before` and `after` are keyed by the master's address. With one, they are keyed by set name,
+/// because they also cover sets that have no master.
 pub(crate) struct TopicPlan<'p> {
     pub(crate) name: &'p str,
     pub(crate) catalog: Option<&'p CatalogView>,
@@ -55,7 +55,8 @@ impl TopicPlan<'_> {
                         "{risk}: if you mean that, use `mqadmin topic alter {name}`"
                     )));
                 }
-                // A resize keeps removed queues readable until they are consumed, so it makes the refusal unnecessary.
+                // Do not refuse if another risk leads to a resize, which keeps the removed queues readable until they
+                // are consumed.
                 Reaction::Refuse if !resizes => {
                     return Err(Failure::Refused(format!(
                         "topic {name} is not changed: {risk}"
@@ -78,7 +79,7 @@ impl TopicPlan<'_> {
 
     pub(crate) async fn risks(&self, cx: &Context) -> Vec<Risk> {
         let mut risks = Vec::new();
-        let unread_queue_count = |topic: &TopicConfig| {
+        let write_only_queues = |topic: &TopicConfig| {
             writable_queues(topic)
                 .saturating_sub(topic.read_queue_nums)
                 .max(0)
@@ -86,7 +87,7 @@ impl TopicPlan<'_> {
         for (set, after) in self.after {
             let before = self.before.get(set);
             let read = after.read_queue_nums;
-            if unread_queue_count(after) > before.map_or(0, |topic| unread_queue_count(topic)) {
+            if write_only_queues(after) > before.map_or(0, |topic| write_only_queues(topic)) {
                 risks.push(Risk::UnreadQueues {
                     written: after.write_queue_nums,
                     read,

@@ -154,8 +154,10 @@ impl TopicUpdate<'_> {
     }
 
     /// The new configuration for the master at `addr`. A patch starts from that master's copy, or else from any other.
-    /// A full update starts from the defaults. But a priority topic that exists only outside the target starts from the
-    /// copy there. Each of its queues is one priority, so all sets need the same number of queues.
+    /// A full update starts from the defaults.
+    ///
+    /// The exception is a full update that extends a priority topic to a target without any copy. It starts from
+    /// another set's copy, because each queue is one priority, and all sets need the same number of them.
     fn planned(&self, copies: &Copies<FullTopic>, addr: &str) -> Result<TopicConfig, Error> {
         let base = if self.patch {
             copies.at(addr)?.or(copies.any_copy())
@@ -172,7 +174,7 @@ impl TopicUpdate<'_> {
         self.applied_to(base.map_or_else(|| new_topic(self.name), |topic| (*topic.base).clone()))
     }
 
-    /// Gives the warnings of [`run`](Self::run), for a caller that patches the existing copies itself.
+    /// Checks the risks as [`run`](Self::run) does, for a caller that patches the existing copies itself.
     pub(crate) async fn check_patch_risks(
         &self,
         cx: &Context,
@@ -258,7 +260,7 @@ impl TopicUpdate<'_> {
         // The whole order configuration is replaced only if the command targets the cluster and nothing has failed.
         // Otherwise the unchanged sets keep their entries.
         let replaces_all = target.broker.is_none() && applied.failures.is_empty();
-        // Leaves out the sets that are down.
+        // `stored` omits the sets that are down.
         let stored = planned
             .iter()
             .filter_map(|(set, topic)| Some((before.master_of(set)?, topic)))
@@ -388,7 +390,7 @@ impl TopicUpdate<'_> {
             None if self.patch && (self.write_queues.is_some() || adds_sets) => OrderStep::Set,
             None => return Ok(None),
         };
-        // Only `order` set to true creates a configuration. Otherwise a topic without one needs no step.
+        // A topic without an order configuration gets one only if `order` is set to true.
         if self.order != Some(true) && cx.admin.order_config(self.name).await?.is_none() {
             return Ok(None);
         }
@@ -490,7 +492,7 @@ impl TopicUpdate<'_> {
 enum OrderStep {
     Set,
     Remove,
-    /// Report that the configuration stays, although `order` is turned off.
+    /// Keep the configuration although `order` is turned off, and report that as a failure.
     Report,
 }
 
@@ -586,6 +588,7 @@ pub(crate) struct TopicDeleted {
     pub(crate) brokers: Vec<String>,
     /// The cluster, if all its sets have deleted the topic.
     pub(crate) whole_cluster: Option<String>,
+    /// Whether the topic's route was deleted too.
     pub(crate) at_name_servers: bool,
     pub(crate) warning: Option<String>,
     pub(crate) failures: Vec<String>,

@@ -23,10 +23,10 @@ pub(crate) struct Moment {
 }
 
 impl Moment {
-    fn read(text: &str, read: fn(&str) -> Result<i64, String>) -> Result<Self, String> {
+    fn read(text: &str, parse: fn(&str) -> Result<i64, String>) -> Result<Self, String> {
         let text = text.trim().to_owned();
         Ok(Self {
-            ms: read(&text)?,
+            ms: parse(&text)?,
             text,
         })
     }

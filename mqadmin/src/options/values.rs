@@ -53,8 +53,8 @@ impl Deref for FreeText {
 
 /// A trimmed text that may be empty, which means "none".
 ///
-/// Other options refuse an empty value. Such a value usually comes from an unset variable in a script. Treating it as
-/// an absent option would widen the command to all brokers or groups.
+/// Options of type `String` refuse an empty value, because it usually comes from an unset variable in a script.
+/// Treating it as an absent option would widen the command to all brokers or groups.
 #[derive(Clone)]
 pub(crate) struct OrEmpty(String);
 

@@ -37,7 +37,7 @@ pub(crate) fn formatted_cell(value: impl Into<Value>, text: impl ToString) -> Ce
 }
 
 impl Cell {
-    /// Colours the whole row of this cell. The column must have a heading.
+    /// Colours the whole row of this cell. Has no effect in a column that is omitted from the text.
     pub(crate) fn colour_row(mut self, colour: Option<Colour>) -> Self {
         self.row_colour = colour;
         self
@@ -83,15 +83,15 @@ pub(crate) fn json_rows<T>(rows: &[T], columns: &[Column<T>]) -> Value {
 }
 
 impl Report {
-    /// Adds a table to the text; the JSON form is a list with an object for each row.
+    /// Adds a table to the text, and replaces the report's JSON with the table's rows.
     pub(crate) fn columns<T>(self, rows: &[T], columns: &[Column<T>]) -> Self {
         let (headings, text) = headings_and_rows(rows, columns);
         self.table(headings, text, None)
             .with_json(json_rows(rows, columns))
     }
 
-    /// Adds a table to the text only. The columns whose headings are in `optional_columns` may be dropped on a narrow
-    /// terminal.
+    /// Adds a table that is fitted to the screen, and leaves the JSON as it is. The columns whose headings are in
+    /// `optional_columns` are dropped if the screen is too narrow.
     pub(crate) fn screen_columns<T>(
         self,
         rows: &[T],
@@ -102,7 +102,7 @@ impl Report {
         self.table(headings, text, Some(optional_columns))
     }
 
-    /// Adds a table to the text only.
+    /// Adds a table that has no JSON form.
     pub(crate) fn text_columns<T>(
         self,
         rows: impl IntoIterator<Item = T>,

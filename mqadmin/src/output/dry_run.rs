@@ -23,7 +23,7 @@ pub(crate) fn requests(admin: &Admin) -> Vec<PlannedRequest> {
 }
 
 /// Replaces a command's report with the list of requests that would have been sent. `resized_topics` are the topics
-/// whose queue counts the command would change first.
+/// that the command would resize before it sends those requests.
 pub(crate) fn dry_run_report(report: Report, admin: &Admin, resized_topics: &[String]) -> Report {
     let planned = requests(admin);
 

@@ -1,5 +1,5 @@
-//! The output of an `mqadmin` command: lines and tables for people, a JSON value for scripts, and what could not be
-//! done. All output passes through here, where the control characters in users' text are escaped.
+//! The output of an `mqadmin` command: lines and tables for people, a JSON value for scripts, warnings and failures.
+//! All output passes through here, where the control characters in users' text are escaped.
 //!
 //! A command builds a `Report` with both the text and the JSON, and `to_string_in` renders one of them.
 
@@ -169,9 +169,9 @@ impl Report {
         self
     }
 
-    /// Records whether the item to delete is absent. This matters in a *precheck*, the dry run before the user is asked
-    /// to confirm a command. If the item is absent and nothing has failed, `mqadmin` ends without asking or running the
-    /// command.
+    /// Lets a deleting command record that it found nothing to delete. This matters in the *precheck*, the dry run
+    /// before the user is asked to confirm. If the precheck finds nothing and has no failures, `mqadmin` ends without
+    /// asking or running the command.
     pub(crate) fn found_nothing(mut self, is_absent: bool) -> Self {
         self.found_nothing = is_absent;
         self
@@ -221,12 +221,12 @@ impl Report {
                     out.push_str(line);
                     out.push('\n');
                 }
+                // Plain mode always fits a table to the screen. Otherwise a table is fitted only if it has
+                // `optional_columns` and the width is known.
                 Block::Table {
                     headings,
                     rows,
                     optional_columns,
-                    // Plain mode always fits a table to the screen. Otherwise a table is fitted only if it has
-                    // `optional_columns` and the width is known.
                 } => match optional_columns.zip(terminal::width()) {
                     _ if dialect::is_plain_mode() => {
                         let (optional_columns, width) = (

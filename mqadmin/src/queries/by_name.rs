@@ -1,6 +1,6 @@
 //! Looks up the configuration of a topic or consumer group at a broker by name. The broker's full lists are not enough:
-//! they omit what the account may not list. An update would mistake such an entry for a new one, and reset its
-//! settings.
+//! they omit the entries that the account may not list. An update would mistake such an entry for a new one, and reset
+//! its settings.
 
 use std::collections::BTreeMap;
 

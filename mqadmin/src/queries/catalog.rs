@@ -44,7 +44,7 @@ pub(crate) struct SetStatus {
     pub(crate) name: String,
     /// `None` if the catalog does not have the set.
     pub(crate) state: Option<SetState>,
-    /// The catalog status that the set's master reports, or why it could not be read.
+    /// The standing and revision that the set's master reports, or why they could not be read.
     pub(crate) report: Result<MembershipReport, String>,
 }
 

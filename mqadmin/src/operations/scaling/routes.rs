@@ -68,7 +68,7 @@ async fn order_configs_at(session: &Session<'_>, server: &str) -> Result<OrderCo
     )
 }
 
-/// Stores the new order configurations at each working name server, and retries until all return them. Returns whether
+/// Stores the new order configurations at each working name server, and reads them back to verify them. Returns whether
 /// any configuration was written.
 pub(super) async fn store_order_configs(
     session: &Session<'_>,

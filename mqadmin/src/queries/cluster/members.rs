@@ -86,8 +86,8 @@ impl Sources<'_> {
         sets
     }
 
-    /// Adds the members that the election state or `--peers` lists, and links each peer to the name server in its
-    /// process.
+    /// Adds the members that the election state or `--peers` lists. Each node in `--peers` also gets its `peer` and
+    /// `name_server` fields.
     fn add_absent_members(&self, set: &mut BrokerSet) {
         if let Some(elected) = self.election_state.replicas_info_table.get(&set.name) {
             add_members_from_election_state(set, elected);
@@ -114,7 +114,7 @@ impl Sources<'_> {
                     Some(deployment) => deployment.set == set.name && deployment.id == id,
                     None => peer.name_server.as_ref() == Some(&server.addr),
                 });
-            let addr = advertised_addr(set, &longest_list, id)
+            let addr = matching_node_addr(set, &longest_list, id)
                 .unwrap_or(&peer.broker)
                 .to_owned();
             let node = set.get_or_insert_node(&addr, id);
@@ -147,16 +147,17 @@ fn add_members_from_election_state(set: &mut BrokerSet, elected: &ReplicasInfo) 
 /// Comparing addresses is not enough: a broker that sets `brokerIP1` registers under an address that differs from the
 /// one in `--peers`. So nodes are matched by id. A node's id comes from the first source that has one: the node's own
 /// report, the election state, or the position of its address in `--peers`.
-fn advertised_addr<'s>(set: &'s BrokerSet, list: &Deployment, id: i64) -> Option<&'s str> {
+fn matching_node_addr<'s>(set: &'s BrokerSet, list: &Deployment, id: i64) -> Option<&'s str> {
     let id_of = |node: &Node| {
         let listed = (0..)
             .zip(&list.peers)
             .find(|(_, peer)| peer.broker == node.addr());
-        let reported_id = node.deployment().map(|reported_id| reported_id.id);
+        let reported_id = node.deployment().map(|deployment| deployment.id);
         reported_id
             .or(node.membership.map(|member| member.id))
             .or(listed.map(|(id, _)| id))
     };
+    // A node whose `peer` is set has matched an earlier entry.
     let unmatched_with_id = |id| {
         set.nodes
             .iter()

@@ -48,7 +48,7 @@ impl ClusterState {
     /// Reads one cluster, or all. Brokers and name servers are queried concurrently, so that the timeouts for an
     /// unreachable machine overlap.
     pub(crate) async fn read(cx: &Context, cluster: Option<&str>) -> Result<Self, Failure> {
-        let registered = async {
+        let read_nodes = async {
             let topology = cx.topology().await?;
             let addresses = brokers_in(&topology.info, cluster)?;
             let nodes = cx
@@ -57,23 +57,23 @@ impl ClusterState {
             Ok::<_, Failure>((topology, nodes))
         };
         let (registered, name_servers, proxies) =
-            tokio::join!(registered, NameServer::read_all(cx), proxy_states(cx));
+            tokio::join!(read_nodes, NameServer::read_all(cx), proxy_states(cx));
         let (topology, nodes) = registered?;
-        let voters = name_servers
+        let with_leader = name_servers
             .iter()
             .filter(|server| server.elections == Elections::HasLeader);
-        let voters = Vec::from_iter(voters.map(|server| server.addr.clone()));
-        let (elected, filter_servers) = if lack_majority(&name_servers) {
+        let with_leader = Vec::from_iter(with_leader.map(|server| server.addr.clone()));
+        let (election_state, filter_servers) = if lack_majority(&name_servers) {
             (BrokerReplicasInfo::default(), Vec::new())
         } else {
-            let (elected, filter_servers) =
-                tokio::join!(elected_sets(cx, &voters), filter_server_states(cx));
-            (elected.unwrap_or_default(), filter_servers)
+            let (election_state, filter_servers) =
+                tokio::join!(elected_sets(cx, &with_leader), filter_server_states(cx));
+            (election_state.unwrap_or_default(), filter_servers)
         };
         let sources = members::Sources {
             topology: &topology,
             name_servers: &name_servers,
-            election_state: &elected,
+            election_state: &election_state,
         };
         let mut sets = sources.sets(cx, cluster, nodes).await;
         if !lack_majority(&name_servers) {
@@ -100,16 +100,16 @@ impl ClusterState {
         nodes
     }
 
-    /// How many more name servers may fail before elections stop. `None` if too many have failed.
+    /// How many more name servers may fail before they lose the majority that elections need. `None` if they have lost
+    /// it.
     pub(crate) fn tolerable_voter_failures(&self) -> Option<usize> {
         let total = self
             .name_servers
             .iter()
             .map(|server| server.group_size)
             .max()?;
-        // If the nodes run name servers, count the lost voters among the nodes. That covers all voters, because a
-        // `minimq node` process knows all its peers. Otherwise only the name servers that `mqadmin` was given are
-        // known.
+        // Count the name servers that cannot vote. With `minimq node`, `--peers` lists every name server, so count by
+        // node. Otherwise `mqadmin` knows only the name servers whose addresses it was given.
         let lost = if self.nodes().any(|node| node.name_server_addr().is_some()) {
             self.nodes().filter(|node| node.has_lost_vote()).count()
         } else {

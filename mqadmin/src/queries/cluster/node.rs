@@ -159,7 +159,7 @@ impl Node {
             .chain(name_server_problems)
     }
 
-    /// The broker's most severe problem of this kind, ignoring warnings.
+    /// The broker's most severe problem of this kind, ignoring warnings. Brokers list the worst problem first.
     pub(crate) fn failure(&self, kind: ProblemKind) -> Option<&Problem> {
         let mut problems = self.broker.state.problems().iter();
         problems.find(|problem| problem.kind == kind && problem.impact != Impact::Warning)
@@ -170,7 +170,8 @@ impl Node {
         self.broker.stat("diskFull") == Some("true")
     }
 
-    /// Whether the disk hangs. A broker omits the stats of its store while reading them would block.
+    /// Whether the disk hangs. A broker omits the stats of its store, such as the log's end, while reading them would
+    /// block.
     pub(super) fn disk_hangs(&self) -> bool {
         self.failure(ProblemKind::Disk).is_some() && self.broker.log_end().is_none()
     }
@@ -181,9 +182,11 @@ impl Node {
             .map(|member| member.is_in_sync && self.is_broker_reachable())
     }
 
-    /// Whether the set could rely on this node after losing another. The node must be able to store messages, and be
-    /// either in sync or merely slow. A disk problem counts as mere slowness if the disk is neither full nor hung. A
-    /// slow node rejoins the in-sync replicas when the set needs it.
+    /// Whether the set could rely on this node after losing another. The node must be able to store messages, and be in
+    /// sync.
+    ///
+    /// The exception is a node that can store messages but reports a disk problem. It is merely slow, and rejoins the
+    /// in-sync replicas when the set needs it.
     pub(super) fn is_dependable(&self) -> bool {
         let can_store = !self.is_disk_full()
             && !self.disk_hangs()

@@ -60,8 +60,8 @@ impl BrokerSet {
         &mut self.nodes[index]
     }
 
-    /// Sets `has_closed_routes` from the route of the topic that is named after the set. Skips a draining or retired
-    /// set, which is read-only on purpose.
+    /// Sets `has_closed_routes` from the route of the topic that brokers create under their set's name. Skips a
+    /// draining or retired set, which is read-only on purpose.
     pub(super) async fn check_routes(&mut self, cx: &Context, topology: &Topology) {
         let is_active = |catalog: &CatalogView| {
             catalog

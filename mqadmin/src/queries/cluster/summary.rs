@@ -1,5 +1,5 @@
-//! Summarizes a cluster's state in a few sentences: how many nodes run, whether sends work, and how many more node
-//! failures they would survive.
+//! Summarizes a cluster's state in a few sentences: how many nodes run, whether sends work, and how many more nodes may
+//! fail before sends stop.
 //!
 //! The texts say "node" for `Layout::Nodes`, and otherwise "broker" or "server".
 
@@ -39,7 +39,7 @@ impl ClusterState {
         let Some((worst, _)) = sets.first() else {
             return "No broker runs. Sends are refused.".to_owned();
         };
-        let names_with = |test: &dyn Fn(&SendAvailability) -> bool| {
+        let sets_where = |test: &dyn Fn(&SendAvailability) -> bool| {
             Vec::from_iter(
                 sets.iter()
                     .filter(|(availability, _)| test(availability))
@@ -47,8 +47,8 @@ impl ClusterState {
             )
         };
         let (affected, working) = (
-            names_with(&|availability| availability == worst),
-            names_with(&|availability| *availability >= SendAvailability::OneCopy),
+            sets_where(&|availability| availability == worst),
+            sets_where(&|availability| *availability >= SendAvailability::OneCopy),
         );
         // Describe the worst state. Name the sets in that state, unless all sets are in it.
         let scope = if affected.len() < sets.len() {
@@ -189,9 +189,9 @@ fn master_send_problem(master: &Node) -> Option<SendAvailability> {
         ))
     } else if master.failure(ProblemKind::Sends).is_some() {
         SendAvailability::Refused(format!("the master {name} reports a problem"))
-    // `master.is_disk_full()` above is the broker's own report. `broker.is_disk_full()` also infers a full disk from
-    // its usage. That is only a guess, so it yields `MayFail`.
     } else if broker.is_disk_full() {
+        // The broker has not reported a full disk, or `master.is_disk_full()` would have been true. Here it is only a
+        // guess from the disk's usage, which is all that an Apache RocketMQ broker reports.
         SendAvailability::MayFail("the master's disk is nearly full")
     } else if is_unready || master.failure(ProblemKind::Server).is_some() {
         SendAvailability::MayFail("the master reports a problem")
