@@ -32,10 +32,10 @@ pub(crate) struct Context {
     pub(crate) client: Client,
     pub(crate) form: OutputFormat,
     pub(crate) dry_run: bool,
-    /// Whether the client uses an account or a saved context. If so, a command line that we suggest to the user needs a
-    /// saved context, because `-n` supplies only addresses.
+    /// Whether a command line that we suggest to the user needs a saved context. It does if this client has an account
+    /// or a saved context, which the addresses in `-n` cannot replace.
     pub(crate) needs_context: bool,
-    /// The topics that a dry run would have resized. A resize does not appear among the dry run's recorded requests.
+    /// The topics that a dry run would have resized. `admin` records the other changes of a dry run.
     pub(crate) planned_resizes: Rc<RefCell<Vec<String>>>,
     pub(crate) reach: Rc<Reach>,
     pub(crate) common: Rc<CommonArgs>,
@@ -55,20 +55,24 @@ pub(crate) struct BrokerAddress {
 
 impl Context {
     pub(crate) async fn connect(common: CommonArgs, tls: &TlsKeys) -> Result<Self, Failure> {
-        Self::connect_shared(Rc::new(common), tls).await
+        Self::connect_with_shared_args(Rc::new(common), tls).await
     }
 
     /// A context with new connections. The credentials file and the TLS files are read again.
     pub(crate) async fn reconnect(&self) -> Result<Self, Failure> {
         let cx =
-            Self::connect_shared(self.common.clone(), &TlsKeys::from_args(&self.common)?).await?;
+            Self::connect_with_shared_args(self.common.clone(), &TlsKeys::from_args(&self.common)?)
+                .await?;
         Ok(Self {
             reach: self.reach.clone(),
             ..cx
         })
     }
 
-    async fn connect_shared(common: Rc<CommonArgs>, tls: &TlsKeys) -> Result<Self, Failure> {
+    async fn connect_with_shared_args(
+        common: Rc<CommonArgs>,
+        tls: &TlsKeys,
+    ) -> Result<Self, Failure> {
         let servers = given_name_servers(&common).unwrap_or_else(|| DEFAULT_NAME_SERVER.to_owned());
         minimq_common::names::parse_list(&servers.replace(',', ";"))
             .map_err(|error| Failure::Usage(error.to_string()))?;
@@ -89,9 +93,9 @@ impl Context {
         })
     }
 
-    /// Queries the name servers once before a command runs, even if `-b` gives a broker's address. From the answer, the
-    /// client learns whether it has to connect through a proxy, and which brokers belong to the cluster. Errors are
-    /// ignored, because the command may need no name server.
+    /// Queries the name servers before a command runs, if the user has given any. Even a command for one broker's
+    /// address needs this: the client learns whether it has to connect through a proxy, and which brokers belong to the
+    /// cluster. Errors are ignored, because the command may work without a name server.
     pub(crate) async fn discover(&self) -> Option<ClusterInfo> {
         given_name_servers(&self.common)?;
         self.admin.cluster_info().await.ok()
@@ -145,8 +149,8 @@ impl Context {
         }
     }
 
-    /// A context for another operation. It shares the connections, but collects its own unreached sets and planned
-    /// requests.
+    /// A context for another operation. It shares the connections, but has its own unreached sets and its own record
+    /// of a dry run.
     pub(crate) fn fresh(&self) -> Self {
         Self {
             needs_context: self.needs_context,
@@ -262,6 +266,7 @@ impl Context {
         (successes, failures)
     }
 
+    /// Unlike `cluster_info`, also reads the catalogs, which list the sets that are down.
     pub(crate) async fn topology(&self) -> Result<Topology, Error> {
         // Discard the prefetched copy, so that no later lookup returns older data than this one.
         self.prefetched_clusters.take();

@@ -120,8 +120,7 @@ fn from_file(file: Option<PathBuf>) -> Result<Option<Account>, Failure> {
     }
 }
 
-/// Reads the three keys line by line, and ignores the rest of the file. Unlike a YAML parser, this keeps a value that
-/// looks like a number as text.
+/// Reads the file line by line. Unlike a YAML parser, this keeps a value that looks like a number as text.
 fn parse_tools_file(text: &str) -> ToolsFile {
     let mut file = ToolsFile::default();
     for line in text.split(['\r', '\n']) {

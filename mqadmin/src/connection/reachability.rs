@@ -20,7 +20,6 @@ pub(crate) struct Reach {
     set_by_address: RefCell<BTreeMap<String, String>>,
     /// Why each unreached set was not reached, by set name.
     unreached: RefCell<BTreeMap<String, String>>,
-    /// Replaces the advice "Repeat the command" for an unreached set. See `set_retry_command`.
     retry_advice: RefCell<Option<String>>,
     warnings: RefCell<BTreeSet<String>>,
 }

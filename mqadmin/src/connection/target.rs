@@ -50,6 +50,7 @@ impl Target {
         self.broker.is_some() || self.cluster.is_some()
     }
 
+    /// This target if it is given, or else the only cluster.
     pub(crate) async fn or_only_cluster(&self, cx: &Context) -> Result<Self, Failure> {
         // Users of Kafka's tools may pass a setting as `-c key=value`. Point them to `--set`.
         if let Some(setting) = self.cluster.as_ref().filter(|name| name.contains('=')) {
@@ -82,8 +83,8 @@ impl Target {
         Ok(brokers.map(|broker| broker.addr).collect())
     }
 
-    /// The catalog that manages the target's settings, if any. With `-b`, the proposer is the master of that broker's
-    /// set, unless the set has no master.
+    /// The catalog that manages the target's settings, if any. With `-b`, the returned view has the master of that
+    /// broker's set as its proposer, or another master if the set has none.
     pub(crate) async fn catalog(&self, cx: &Context) -> Result<Option<CatalogView>, Failure> {
         if let Some(cluster) = &self.cluster {
             return Ok(cx.topology().await?.catalog_of(cluster).cloned());
@@ -91,8 +92,8 @@ impl Target {
         let Some(broker) = &self.broker else {
             return Ok(None);
         };
-        // A broker given as host:port must stay usable without a name server, so errors count as "no catalog". That is
-        // safe: if a catalog exists, the broker itself forwards the change to it.
+        // A broker given as host:port must stay usable without a name server, so an error counts as "no catalog". That
+        // is safe: if a catalog exists, the broker itself forwards the change to it.
         let topology = if broker.contains(':') {
             match cx.admin.catalog_standing(broker).await {
                 Ok(report) if report.standing == CatalogMembership::Member => {

@@ -1,6 +1,6 @@
-//! The TLS settings of `mqadmin`. They use the same `tls.*` keys as a server's configuration. Command-line options
-//! override the file of `--tls-config`, which overrides environment variables. Without that file, the saved context
-//! takes its place.
+//! The TLS settings of `mqadmin`. They use the same `tls.*` keys as a server's configuration. A key is looked up
+//! first in the options, then in the file of `--tls-config`, and last in the environment. The saved context is used
+//! instead of the file if no file is given.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -92,7 +92,8 @@ impl TlsKeys {
                 .cloned()
                 .or_else(|| std::env::var(environment_name(key)).ok())
         };
-        // As for servers, test mode is on by default unless a certificate is configured.
+        // In test mode a server generates its own certificate. As for servers, that mode is the default unless a
+        // certificate is configured.
         configured(key).or_else(|| {
             (key == "tls.test.mode.enable")
                 .then(|| configured("tls.server.certPath").is_none().to_string())

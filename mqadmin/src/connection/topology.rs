@@ -37,11 +37,12 @@ pub(crate) struct SetView {
 
 impl Topology {
     pub(crate) async fn read(admin: &Admin) -> Result<Self, Error> {
-        let (mut info, clusters) = admin.cluster_info_with_catalogs().await?;
+        let (mut info, clusters_with_catalog) = admin.cluster_info_with_catalogs().await?;
         let mut catalogs = Vec::new();
-        for cluster in clusters {
+        for cluster in clusters_with_catalog {
             catalogs.extend(CatalogView::read(admin, &info, cluster).await);
         }
+        // Add the catalog's sets to each cluster's list, and remove the retired sets that no longer have a master.
         for catalog in &catalogs {
             let names = info
                 .cluster_addr_table
@@ -73,8 +74,8 @@ impl Topology {
 }
 
 impl CatalogView {
-    /// Asks all masters concurrently for their standing, and for the catalog's list of sets. The first healthy master
-    /// that answers and follows the catalog becomes the proposer, so an unreachable master causes no delay. Returns
+    /// Asks all masters concurrently for their standing, and for the catalog's list of sets. The first master that
+    /// follows the catalog and reports no problem becomes the proposer, and the other answers are not awaited. Returns
     /// `None` if no answering master follows the catalog.
     async fn read(admin: &Admin, info: &ClusterInfo, cluster: String) -> Option<Self> {
         let brokers_of =
@@ -96,7 +97,7 @@ impl CatalogView {
                     CatalogMembership::Member | CatalogMembership::CatchingUp
                 )
             {
-                // A master that is catching up or reports a problem is only a fallback: keep waiting for a healthy one.
+                // A master that is catching up or reports a problem is only a fallback: keep waiting for a better one.
                 chosen = Some((addr, report.sets));
                 if report.standing == CatalogMembership::Member && report.trouble.is_none() {
                     break;
@@ -122,8 +123,8 @@ impl CatalogView {
         })
     }
 
-    /// Chooses the master to send a topic's change to. Prefers a master of `sets`, because the broker that gets the
-    /// change validates it against its own configuration.
+    /// Chooses the proposer for a change that affects `sets`. A proposer validates the change against its own
+    /// configuration, so it should be the master of one of these sets.
     pub(crate) fn proposer_among<'s>(&self, sets: impl IntoIterator<Item = &'s str>) -> &str {
         let masters = sets.into_iter().filter_map(|set| self.master_of(set));
         // `false` sorts first, so the current proposer wins if it is among these masters.

@@ -46,17 +46,17 @@ impl Action {
             form.form method="post" action=(self.path) {
                 @for field in self.fields {
                     @let value = if is_given(field) { fields.verbatim(field.name) } else { field.initial };
-                    @let is_first = first_empty.is_some_and(|first| first.name == field.name);
+                    @let has_focus = first_empty.is_some_and(|first| first.name == field.name);
                     label {
                         (field.label)
                         @if field.name == "body" {
-                            textarea name=(field.name) rows="4" required autofocus[is_first] { (value) }
+                            textarea name=(field.name) rows="4" required autofocus[has_focus] { (value) }
                         } @else if field.name == "cluster" {
                             select name=(field.name) required {
                                 @for cluster in &clusters { option selected[cluster == value] { (cluster) } }
                             }
                         } @else {
-                            input name=(field.name) value=(value) required[field.is_required] autofocus[is_first];
+                            input name=(field.name) value=(value) required[field.is_required] autofocus[has_focus];
                         }
                         @if !field.hint.is_empty() { small { (field.hint) } }
                     }

@@ -136,8 +136,7 @@ async fn letters_page(site: &Site, group: &str, fields: &Fields) -> Result<Page,
             &[&[("group", group)], &filter_params[..], &[extra_param]].concat(),
         )
     };
-    // "Send all again" and "Discard all" act only on letters stored before `now`. If the user has entered an end time,
-    // `filter_params` has it, and `bulk_end_param` stays empty so that the URL omits it.
+    // An end time that the user has entered is in `filter_params` already. `page_url` omits an empty parameter.
     let bulk_end_param = (
         "end",
         if fields.get("end").is_empty() {

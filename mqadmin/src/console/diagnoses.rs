@@ -9,7 +9,7 @@ use crate::failure::Failure;
 use crate::output::text;
 use crate::queries::diagnosis::Diagnosis;
 
-const MAX_WAIT: Duration = Duration::from_secs(1);
+const MAX_REQUEST_WAIT: Duration = Duration::from_secs(1);
 const MAX_AGE_MS: i64 = 60_000;
 /// A diagnosis that has failed is repeated after this time.
 const RETRY_MS: i64 = 10_000;
@@ -53,7 +53,7 @@ impl DiagnosisCache {
 
     pub(super) async fn wait(&self) {
         if self.is_running.get() {
-            let _ = tokio::time::timeout(MAX_WAIT, self.ended.notified()).await;
+            let _ = tokio::time::timeout(MAX_REQUEST_WAIT, self.ended.notified()).await;
         }
     }
 }

@@ -14,6 +14,7 @@ pub(super) const MAX_QUEUES: i64 = limits::MAX_QUEUES as i64;
 enum CliArgument {
     /// As a positional argument, like `Orders` in `topic create Orders`.
     Positional,
+    /// As the value of this option.
     Value(&'static str),
     /// With `--set`, under the field's name.
     Setting,

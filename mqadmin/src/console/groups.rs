@@ -31,7 +31,8 @@ use crate::queries::members::all_connections;
 use crate::queries::progress::{owners, queue_lag};
 use crate::queries::ranking::Order;
 
-/// The query parameters of a group's page: the group, whether its actions are shown, and the page number of each list.
+/// The query parameters of a group's page. `name` is the group, and `manage` shows its actions. Each of the others is
+/// the page number of one list.
 const QUERY_PARAMS: [&str; 7] = [
     "manage",
     "received",
@@ -48,6 +49,7 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
     let (mut groups, broker_errors) = lag::read(cx, &masters, Scope::All).await?;
     groups.retain(|group| matches_search(&group.group, fields));
     let (order, sort_links) = sorting(fields, Order::Lag, "/groups", &["q"])?;
+    // The keys for sorting by size, by rate and by lag.
     order.sort(&mut groups, |group| {
         (
             group.members.len() as i64,
@@ -106,7 +108,7 @@ fn members_table(connections: &FullConsumerConnection, fields: &Fields) -> Marku
 }
 
 /// The queues that the group consumes in receive mode.
-fn pop_queues_table(group: &str, all: &[ReceivedQueue], fields: &Fields) -> Markup {
+fn received_queues_table(group: &str, all: &[ReceivedQueue], fields: &Fields) -> Markup {
     let (shown, page_links) = paginate_list("received", all, fields);
     let table = Table::of(shown)
         .text("Topic", |row| topic_link(&row.queue.topic))
@@ -138,7 +140,7 @@ fn pulled_queues_table(
 ) -> Markup {
     let mut queues: Vec<(&MessageQueue, &OffsetWrapper)> = progress.offset_table.iter().collect();
     queues.sort_by_key(|(_, offsets)| Reverse(queue_lag(offsets)));
-    // Omit the queues that `pop_queues_table` shows.
+    // Omit the queues that `received_queues_table` shows.
     queues.retain(|(queue, _)| received.iter().all(|row| row.queue != **queue));
     let (queues, queue_page_links) = paginate_list("queues", &queues, fields);
     let queues_table = Table::of(queues)
@@ -192,8 +194,8 @@ fn means_no_members(error: &Error) -> bool {
     matches!(error, Error::Refused { .. } | Error::GroupNotFound { .. })
 }
 
-/// The address of one broker of every set. Asking only the sets with the group's retry topic would miss the group's
-/// offsets and lag at other sets.
+/// The client's `brokers_of_group` is not enough here: it finds only the sets with the group's retry topic, but other
+/// sets can have offsets of the group too.
 async fn broker_of_each_set(cx: &Context) -> Result<Vec<String>, Failure> {
     let mut brokers = cx.list_brokers(None).await?;
     // Keep each set's first broker, which is its master if it has one.
@@ -236,7 +238,7 @@ fn buttons(group: &str, fields: &Fields) -> Markup {
     }
 }
 
-fn warning(lag: &GroupLag) -> Markup {
+fn lag_warning(lag: &GroupLag) -> Markup {
     let details = html! { p { (lag.total.sentence()) } };
     html! {
         @if lag.is_paused { (banner("warn", "The group is paused.", details)) }
@@ -244,10 +246,10 @@ fn warning(lag: &GroupLag) -> Markup {
     }
 }
 
-fn lag_tiles(lag: &Lag, is_complete: bool) -> Markup {
+fn lag_tiles(lag: &Lag, all_sets_answered: bool) -> Markup {
     let trend = lag.trend().map(|_| lag.trend_text().to_owned());
     html! {
-        (tile("Lag", total(lag.messages, is_complete), trend))
+        (tile("Lag", total(lag.messages, all_sets_answered), trend))
         (tile("Lag time", html! { (lag.oldest_age_text()) }, Some("of the oldest message".to_owned())))
         (tile("In per second", html! { (lag.in_rate_text()) }, None))
         (tile("Out per second", html! { (lag.out_rate_text()) }, None))
@@ -270,7 +272,8 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
     let (mut lags, lag_errors) = lag::read(cx, &brokers, Scope::Group(group)).await?;
     broker_errors.extend(lag_errors);
     let lag = lags.pop().unwrap_or_default();
-    let is_complete = broker_errors.is_empty() && site.missing_master_notices().await.is_empty();
+    let all_sets_answered =
+        broker_errors.is_empty() && site.missing_master_notices().await.is_empty();
     // A member that does not answer must not delay the page.
     let queue_owners = match members.connection_set.is_empty() {
         true => Ok(BTreeMap::new()),
@@ -285,7 +288,7 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
     let received = cx.admin.received_queues(group).await.unwrap_or_default();
     // Reading the dead letters fails with `GroupNotFound` if brokers have no configuration for the group. A group can
     // still have members, offsets and filters then, so report "not found" only if it has none of those either.
-    let is_unused = is_complete
+    let is_unused = all_sets_answered
         && members.connection_set.is_empty()
         && progress.offset_table.is_empty()
         && received.is_empty()
@@ -311,12 +314,12 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
     )];
     let dead_total = total(
         dead_letter_count,
-        is_complete && dead_letter_errors.is_empty(),
+        all_sets_answered && dead_letter_errors.is_empty(),
     );
     let body = html! {
-        (warning(&lag))
+        (lag_warning(&lag))
         dl.figures {
-            (lag_tiles(&lag.total, is_complete))
+            (lag_tiles(&lag.total, all_sets_answered))
             (tile("Members", html! { (members.connection_set.len()) }, None))
             (tile("Dead letters", html! {
                 @if dead_letter_count > 0 {
@@ -335,7 +338,7 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
         }
         (filters::group_section(attached_filters.as_deref().unwrap_or_default()))
         (members_table(&members, fields))
-        (pop_queues_table(group, &received, fields))
+        (received_queues_table(group, &received, fields))
         (pulled_queues_table(group, &progress, &received, &queue_owners, fields))
     };
     Ok(Page::new("/groups", format!("Group {group}"), body)

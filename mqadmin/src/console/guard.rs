@@ -12,9 +12,9 @@ use minimq_common::http::Request;
 pub(super) struct Guard {
     /// Whether the console listens on a non-loopback address. Then any IP address is accepted in the `Host` header.
     pub(super) is_exposed: bool,
-    /// The host name of a proxy in front of the console.
+    /// The host name of an HTTP reverse proxy in front of the console.
     pub(super) proxy_name: Option<String>,
-    /// The account that has to sign in, if any.
+    /// The console's own account, with which every visitor must sign in.
     pub(super) account: Option<Credentials>,
 }
 
@@ -24,10 +24,11 @@ pub(super) enum Refusal {
     ForeignHost,
     /// A page of another site sent the request.
     ForeignOrigin,
+    /// The visitor has not signed in.
     NoAccount,
     /// The request names another account, or has a wrong secret key.
     WrongAccount,
-    /// No broker could verify the credentials.
+    /// `logins` checks a visitor's own account at the brokers, and none of them has answered.
     Unverified,
 }
 
@@ -67,7 +68,7 @@ impl Guard {
     pub(super) fn check(&self, request: &Request) -> Result<(), Refusal> {
         let host = single_header(request, "Host").filter(|host| self.is_allowed_host(host));
         let host = host.ok_or(Refusal::ForeignHost)?;
-        // Browsers always send `Origin` with a form. Other programs send none, and are not subject to this check.
+        // Browsers always send `Origin` when they post a form. Other programs send none, and skip this check.
         if !request.reads() && request.headers("Origin").next().is_some() {
             let origin =
                 single_header(request, "Origin").and_then(|origin| origin.split_once("://"));

@@ -254,7 +254,7 @@ async fn update_permission(cx: &Context, args: &UpdateTopicPermArgs) -> Outcome 
     if let Some(catalog_topic) = PlacedTopic::read(cx, &args.target, name).await? {
         return update_permission_in_catalog(cx, args, &catalog_topic).await;
     }
-    // No catalog manages the topic.
+    // No catalog manages the topic. Fail if it does not exist.
     cx.admin.topic_route(name).await?;
     let brokers = args.target.masters(cx).await?;
     let update = TopicUpdate {

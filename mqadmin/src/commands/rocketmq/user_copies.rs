@@ -1,5 +1,5 @@
-//! `copyUser` and `copyAcl`: copy users or their policies from one broker to another. A broker rewrites all its users
-//! for each request, so the items are sent as one batch where possible.
+//! `copyUser` and `copyAcl`: copy users or their policies from one broker to another. A broker saves all its users
+//! again for each request, so the items are sent as one batch where possible.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

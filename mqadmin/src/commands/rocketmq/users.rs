@@ -144,9 +144,8 @@ struct CopyUserArgs {
     usernames: Option<List>,
 }
 
-/// Applies a change of users at the targeted brokers, and reports the brokers that it does not reach. Slaves get the
-/// change directly, because RocketMQ and older mini-MQ releases do not replicate users. `operation` names the change in
-/// the output.
+/// Applies a change of users at the targeted brokers. Without a catalog, it is sent to slaves too, because RocketMQ and
+/// older mini-MQ releases do not replicate users. `operation` names the change in the output.
 pub(crate) async fn change_everywhere(
     cx: &Context,
     target: &Target,

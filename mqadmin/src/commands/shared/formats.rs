@@ -22,7 +22,7 @@ pub(crate) fn message_json(message: &Delivery) -> Value {
     )
 }
 
-/// As [`message_json`], for a record with its decompressed body.
+/// `plain_body` is the record's body after decompression.
 pub(crate) fn record_json(record: &MessageView, broker: &str, plain_body: &[u8]) -> Value {
     let body = String::from_utf8_lossy(plain_body);
     // `Cow::Owned` means that the body is not valid UTF-8. Then include it as hex too, so that `mqadmin send` can

@@ -7,11 +7,11 @@ use crate::output::columns::{Cell, Column, formatted_cell, json_rows, plain_cell
 use crate::output::report::{Colour, Report};
 use crate::queries::cluster::{ClusterState, Layout, Node};
 
-/// A cell with `value` for JSON output, and `text` (or a dash) for the screen.
 fn cell_or_dash(value: impl Into<Value>, text: Option<String>) -> Cell {
     formatted_cell(value, text.unwrap_or_else(|| "-".to_owned()))
 }
 
+/// A column without a heading appears only in JSON, and one without a key only on the screen.
 fn columns<'n>(state: &ClusterState) -> Vec<Column<&'n Node>> {
     let (name_heading, set_heading) = match state.layout {
         Layout::Nodes if state.sets.len() > 1 => ("#Node", "#Set"),
@@ -65,6 +65,7 @@ pub(crate) fn text_report(state: &ClusterState) -> Report {
     report.line("").screen_columns(
         &nodes,
         &columns(state),
+        // A narrow terminal may drop these columns.
         &["#Version", "#Out/s", "#In/s", "#Address"],
     )
 }

@@ -38,6 +38,7 @@ async fn top(cx: &Context, args: &TopArgs) -> Outcome {
     let names = cx.admin.topics().await?;
     let (totals, set_forecasts) = tokio::join!(totals(cx, &names), forecasts(cx));
     let (totals, failures) = totals?;
+    // After a failure the totals are incomplete, and the missing bytes would count as unlisted.
     let unlisted_bytes = failures
         .is_empty()
         .then(|| unlisted_bytes(&totals, &set_forecasts))
@@ -54,6 +55,7 @@ async fn top(cx: &Context, args: &TopArgs) -> Outcome {
         ("#Size", "estimatedBytes", |(_, total)| {
             formatted_cell(total.bytes, total.size_text())
         }),
+        // Without a heading, the column appears only in JSON.
         ("", "estimatedRemovedBytes", |(_, total)| {
             plain_cell(total.purged_bytes)
         }),
@@ -94,6 +96,7 @@ async fn top(cx: &Context, args: &TopArgs) -> Outcome {
         "estimatedUnlistedBytes": unlisted_bytes,
         "disks": disks,
     }))
+    // A narrow terminal may drop the listed column.
     .screen_columns(&rows, columns, &["#In/s"])
     .line("")
     .line(note)
@@ -151,6 +154,7 @@ pub(crate) async fn list_topics(cx: &Context, names: &[String], order: Order) ->
             formatted_cell(row.rate(), format!("{:.2}", row.rate()))
         }),
         ("#Lag", "lag", |row| plain_cell(row.lag)),
+        // `slowest` is the lag of the group that is furthest behind in time.
         (on_terminal("#Lag Time"), "lagMillis", |row| {
             formatted_cell(row.slowest.oldest_age_ms(), row.slowest.oldest_age_text())
         }),
