@@ -1,5 +1,5 @@
-//! `mqadmin configCheck`. Given a file, validates it by running the matching server program with `-t`. Without a file,
-//! compares the settings of the running brokers and reports inconsistencies.
+//! `mqadmin configCheck`. Given a file, has the matching server program validate it (`-t`). Without a file, compares
+//! the settings of the running brokers and reports inconsistencies.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -236,7 +236,6 @@ fn find_problems(settings: &[(&BrokerAddress, BTreeMap<String, String>)]) -> Vec
             }
         }
     }
-    // A master has the broker id 0.
     for (member, table) in settings {
         let has_value = |key: &str, value: &str| {
             table

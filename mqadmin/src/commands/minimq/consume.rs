@@ -245,8 +245,8 @@ async fn consume(cx: &Context, args: &ConsumeArgs) -> Outcome {
     consume_as_group(cx, args, group, &selection, output).await
 }
 
-/// Whether a group has ever had retries or dead letters. Only then does the command subscribe to the group's retry
-/// topic. It thus commits no offsets for an empty retry topic.
+/// Whether a group has ever had retries or dead letters (a replay turns those into retries). If it has not, subscribing
+/// to its retry topic would only leave it with offsets in an unused topic.
 async fn has_failed_messages(cx: &Context, group: &str) -> bool {
     for topic in [name::dlq_topic(group), name::retry_topic(group)] {
         if let Ok(route) = cx.admin.topic_route(&topic).await {
@@ -261,8 +261,8 @@ async fn has_failed_messages(cx: &Context, group: &str) -> bool {
     false
 }
 
-/// Pauses a retry queue and rewinds it to `retry`, a message that this command does not select. All topics of a group
-/// share its retry queues, so committing past the message would lose it.
+/// Pauses a retry queue and rewinds it to `retry`, a message that has another topic or does not match the selection.
+/// All topics of a group share its retry queues, so committing past the message would lose it.
 async fn pause_at_retry(consumer: &PullConsumer, retry: &Delivery) -> Result<(), Failure> {
     consumer.pause(std::slice::from_ref(retry.queue()))?;
     consumer.seek(retry.queue(), retry.queue_offset()).await?;
@@ -313,7 +313,7 @@ async fn consume_as_group(
     };
     // The consumer must shut down even after a failure, or its queue locks would block the next run.
     let copied = copy_until_idle(&consumer, topic, selection, &mut output, idle).await;
-    // A queue that cannot be read is reported only if fewer than `--max` messages were written.
+    // Once `--max` messages are written, an unreadable queue no longer matters.
     let failing = consumer
         .failing()
         .into_iter()

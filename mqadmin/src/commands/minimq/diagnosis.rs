@@ -44,6 +44,7 @@ async fn diagnose(cx: &Context, args: &ClusterDiagnoseArgs) -> Outcome {
         state,
         broker_count,
         findings: found,
+        // Findings about servers that the account may not examine.
         hidden,
         failures,
     } = diagnose_cluster(cx, args.cluster.as_deref(), args.limits).await?;
@@ -112,8 +113,7 @@ async fn diagnose(cx: &Context, args: &ClusterDiagnoseArgs) -> Outcome {
         };
         report = report.coloured_line(Colour::Green, line);
     }
-    // The `hidden` findings are about servers that the account may not examine. Count them too, so that `--check` does
-    // not pass with servers unexamined.
+    // Count `hidden` too, so that `--check` does not pass with servers unexamined.
     let errors = found
         .iter()
         .chain(&hidden)

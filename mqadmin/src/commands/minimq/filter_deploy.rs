@@ -1,7 +1,7 @@
 //! The commands that deploy and attach filters.
 //!
-//! Every command concerns all broker sets, so it exits with status 4 if a set has no running member. *Missed* sets are
-//! those at which a request has failed.
+//! These commands need every broker set. They report a set without a running member as unreached. The client's answers
+//! list as `missed` the sets at which a request has failed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
@@ -134,7 +134,7 @@ struct FilterAttachmentsArgs {
     group: Option<String>,
 }
 
-/// Splits `NAME@VERSION`. A bare `NAME` gives version 0, which means unspecified.
+/// Splits `NAME@VERSION`. A bare `NAME` gives version 0: the newest version, or all versions when deleting.
 pub(super) fn name_and_version(filter: &str) -> Result<(&str, i32), Failure> {
     let Some((name, version)) = filter.split_once('@') else {
         return Ok((filter, 0));
@@ -199,11 +199,11 @@ fn on_error(text: &str) -> Result<&'static str, WrongValue> {
     found.ok_or_else(|| WrongValue(format!("is one of {}, not {text:?}", known.join(", "))))
 }
 
-/// Waits until the change has spread through the catalog, if there is one, and reports it.
+/// Waits until the change has spread through the catalog, if there is one, and reports it. `remedy` is printed for each
+/// broker that missed the change.
 ///
-/// The report lists the brokers that missed the change, and also those that have it. A broker that has been down for
-/// long is in neither list, because the name servers have forgotten it. Only the operator can notice its absence from
-/// the lists.
+/// A broker that has been down for long causes no error, because the name servers have forgotten it. So the report also
+/// names the brokers that have the change, and the operator can notice that one is absent.
 async fn wait_and_report_change(
     cx: &Context,
     mut change: FilterChange,

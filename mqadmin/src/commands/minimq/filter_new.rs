@@ -140,7 +140,7 @@ impl Template {
                         "minimq_wasip1.go",
                         include_str!("../../../templates/go/minimq_wasip1.go").into(),
                     ),
-                    // The prefix keeps the module name from clashing with a package of Go's standard library.
+                    // `filters/` keeps the module name from clashing with a package of Go's standard library.
                     ("go.mod", format!("module filters/{name}\n\ngo 1.24.0\n")),
                 ],
                 build_commands: vec![

@@ -68,7 +68,7 @@ async fn push(cx: &Context, args: &FilterPushArgs) -> Outcome {
     let path = &args.module;
     let (topic, group) = (&args.topic, &args.group);
     let module = read_module(path)?;
-    // Compile it locally first: a filter server would refuse the same modules.
+    // Compile it locally first: if that fails, a filter server would refuse it too.
     let filter = LocalFilter::compile(path, &module, topic, group)?.summary();
     let name = match args.name.as_deref() {
         Some(name) => name.to_owned(),

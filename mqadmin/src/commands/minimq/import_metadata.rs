@@ -87,8 +87,9 @@ fn read_metadata_file(path: &str) -> Result<Metadata, Failure> {
         .filter(|(key, _)| !is_built_in(key))
         .map(|(key, mut group)| {
             Arc::make_mut(&mut group.base).group_name = key;
-            // RocketMQ 5's mqadmin exports the default retry policy for every group. A 4.x broker stores no policies,
-            // so importing one would be reported as a lost setting. Drop a policy that is just the default.
+            // RocketMQ 5's mqadmin exports the default retry policy for every group. Drop it, because the import fails
+            // if a broker ignores a policy, as 4.x brokers do. Keep a policy with exponential settings but no type, so
+            // that the user is warned of it.
             let policy = &mut group.extras.group_retry_policy;
             policy.take_if(|policy| {
                 policy.customized.is_none()
@@ -107,8 +108,7 @@ fn read_metadata_file(path: &str) -> Result<Metadata, Failure> {
     })
 }
 
-/// Divides a queue count among the masters, rounding up. An exported count is the sum over the cluster's masters.
-fn divide_queues(queues: &mut i32, masters: usize) {
+fn divide_rounding_up(queues: &mut i32, masters: usize) {
     if *queues > 0 {
         *queues = queues.unsigned_abs().div_ceil(masters as u32) as i32;
     }
@@ -167,18 +167,19 @@ async fn import_topic_via_catalog(
         .await?)
 }
 
-fn share_queues(topics: &mut [FullTopic], groups: &mut [FullGroup], set_count: usize) {
+/// Divides the queue counts among the sets, because an exported count is the sum over the cluster's masters.
+fn divide_queue_counts(topics: &mut [FullTopic], groups: &mut [FullGroup], set_count: usize) {
     // A priority topic has one queue per priority at every set, so its counts are not divided.
     for topic in topics
         .iter_mut()
         .filter(|topic| !has_priorities(topic))
         .map(|topic| Arc::make_mut(&mut topic.base))
     {
-        divide_queues(&mut topic.read_queue_nums, set_count);
-        divide_queues(&mut topic.write_queue_nums, set_count);
+        divide_rounding_up(&mut topic.read_queue_nums, set_count);
+        divide_rounding_up(&mut topic.write_queue_nums, set_count);
     }
     for group in groups {
-        divide_queues(
+        divide_rounding_up(
             &mut Arc::make_mut(&mut group.base).retry_queue_nums,
             set_count,
         );
@@ -221,7 +222,7 @@ async fn import_at(
         .iter()
         .map(|topic| ("topic", &topic.topic_name))
         .chain(groups.iter().map(|group| ("group", &group.group_name)));
-    let failures = names
+    let refusals = names
         .zip(topic_results.into_iter().chain(group_results))
         .filter_map(|((kind, name), result)| {
             Some(format!(
@@ -230,7 +231,7 @@ async fn import_at(
                 result.err()?.describe_at(addr)
             ))
         });
-    Ok(Vec::from_iter(failures))
+    Ok(Vec::from_iter(refusals))
 }
 
 async fn import(cx: &Context, args: &ImportMetadataArgs) -> Outcome {
@@ -252,8 +253,9 @@ async fn import(cx: &Context, args: &ImportMetadataArgs) -> Outcome {
         // Count unreachable sets too: they get their share of the queues when the command is repeated.
         None => (&masters[..], masters.len() + cx.reach.unreached_count()),
     };
-    share_queues(&mut topics, &mut groups, set_count);
+    divide_queue_counts(&mut topics, &mut groups, set_count);
     for group in &mut groups {
+        // A request needs each attribute as `+key`.
         group.extras.attributes = prefixed_changes(None, group.extras.attributes.take());
     }
     let (topics, groups) = (&topics, &groups);
@@ -262,8 +264,8 @@ async fn import(cx: &Context, args: &ImportMetadataArgs) -> Outcome {
             import_at(cx, addr, catalog.as_ref(), active_sets, topics, groups)
         })
         .await?;
-    let (brokers, failures): (Vec<_>, Vec<_>) = answers.into_iter().unzip();
-    let failures = failures.concat();
+    let (brokers, refusals): (Vec<_>, Vec<_>) = answers.into_iter().unzip();
+    let refusals = refusals.concat();
     let request_count = brokers.len() * (topics.len() + groups.len());
     let mut brokers = Vec::from_iter(brokers.into_iter().map(str::to_owned));
     // With a catalog, report the masters that have applied the changes, instead of the one that took the requests.
@@ -278,19 +280,19 @@ async fn import(cx: &Context, args: &ImportMetadataArgs) -> Outcome {
         )
         .await;
     }
-    let json = json!({ "topics": topics.len(), "groups": groups.len(), "brokers": brokers, "failed": failures.len() });
+    let json = json!({ "topics": topics.len(), "groups": groups.len(), "brokers": brokers, "failed": refusals.len() });
     let (broker_list, counts) = (
         brokers.join(", "),
         format!("topics: {}, groups: {}", topics.len(), groups.len()),
     );
-    let line = match failures.len() {
+    let line = match refusals.len() {
         0 => format!("imported at {broker_list}; {counts}"),
         count if count == request_count => {
             format!("nothing was imported at {broker_list}; {counts}, refusals: {count}")
         }
         count => format!("imported only in part at {broker_list}; {counts}, refusals: {count}"),
     };
-    error_lines.extend(failures.into_iter().take(MAX_LISTED_FAILURES));
+    error_lines.extend(refusals.into_iter().take(MAX_LISTED_FAILURES));
     Ok(Report::new(json)
         .line(line)
         .with_warnings(warnings)

@@ -44,7 +44,7 @@ const IGNORED_FIELDS: &[&str] = &[
     "bodyLength",
 ];
 
-/// More properties that clients and brokers set themselves, in addition to [`name::RESERVED`].
+/// Properties that clients and brokers set themselves, in addition to [`name::RESERVED`].
 const ALSO_RESERVED: &[&str] = &[
     name::TRAN_PREPARED_QUEUE_OFFSET,
     name::TRANSACTION_CHECK_TIMES,

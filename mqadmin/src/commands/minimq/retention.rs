@@ -1,5 +1,5 @@
-//! `purgeTopic`, and the commands that inspect and maintain a broker's archive. An *orphan* is an object in the archive
-//! that the broker does not use.
+//! `purgeTopic`, and the commands for a broker's *archive*: a folder or S3 bucket that keeps messages longer than the
+//! log, in objects called *segments*. An *orphan* is an object there that the broker does not use.
 
 use clap::Args;
 use minimq_protocol::body::{ArchiveOrphans, ArchiveStatus, TopicRetention};
@@ -159,8 +159,8 @@ pub(crate) async fn purge(cx: &Context, args: &PurgeTopicArgs) -> Outcome {
     }
     let now = text::now_ms();
     let until = before.unwrap_or(now).min(now);
-    // If a set is unreached, the report suggests this command. It has an absolute time, so that running it later purges
-    // no newer messages.
+    // The report suggests this retry if a set is unreached. Its time is absolute, so that a later run purges no newer
+    // messages.
     cx.reach.set_retry_command(&format!(
         "topic purge {topic} --before {until}{}",
         args.target.as_option()
@@ -364,9 +364,10 @@ async fn verify(cx: &Context, args: &ArchivesArgs) -> Outcome {
     Ok(report.with_json(json.into()).with_failures(failures))
 }
 
-/// Makes the broker the owner of its archive, as is needed after a restore. The answer counts segments: the broker now
-/// uses the `added` ones, and no longer finds the `dropped` ones. It does not serve the `abandoned` ones, which the
-/// former owner wrote after the last segment that this broker knows.
+/// Makes the broker its archive's *owner*, the only one that may write there, as is needed after a restore.
+///
+/// The answer counts segments. `added` ones were newly found, and `dropped` ones are missing. `abandoned` ones are not
+/// served: the former owner wrote them after the last one that this broker knows.
 async fn adopt(cx: &Context, args: &MasterArgs) -> Outcome {
     let addr = cx.broker_addr(&args.broker).await?;
     let adopted = cx.admin.adopt_archive(&addr).await?;
@@ -431,13 +432,13 @@ async fn recover(cx: &Context, args: &ArchiveRecoverArgs) -> Outcome {
             text::hours(recovery.hours)
         ));
         if let Some(needed) = recovery.hours_for_all {
-            let rest = format!(
+            let advice = format!(
                 "{addr} has older messages, which would expire again: add `--keep {needed}h` or more"
             );
             report = if recovery.messages == 0 {
-                report.with_failure(rest)
+                report.with_failure(advice)
             } else {
-                report.with_warnings([rest])
+                report.with_warnings([advice])
             };
         }
         json.push(json!({

@@ -181,9 +181,9 @@ fn parse_properties(envelope: &Envelope) -> Result<Vec<(String, String)>, Failur
     Ok(properties)
 }
 
-/// Rejects a delay level that no broker has, since a broker would silently use its highest level instead. The check
-/// reads the brokers' settings, which a producer's account may not be allowed to do. So the default levels are accepted
-/// unchecked.
+/// Rejects a delay level that no broker has, since a broker would silently use its highest level instead. Levels up to
+/// `DEFAULT_DELAY_LEVELS` are not checked, because a producer's account may not be allowed to read the brokers'
+/// settings.
 async fn check_delay_level(cx: &Context, level: i32) -> Result<(), Failure> {
     if level <= DEFAULT_DELAY_LEVELS {
         return Ok(());

@@ -136,8 +136,8 @@ impl SetState {
     }
 }
 
-/// Reads the cluster's state. With a `file`, reads only the kinds of resources that the file needs, because the account
-/// may lack the rights for the others.
+/// Reads the cluster's state: all of it for `export`, which has no `file`. For `diff` and `apply`, it reads only the
+/// kinds of resources that `file` needs, because the account may lack the rights for the others.
 pub(super) async fn read(
     cx: &Context,
     cluster: Option<&str>,
@@ -155,8 +155,8 @@ pub(super) async fn read(
                 .get(&master.broker_name)
                 .is_some_and(|set| set.state.is_some() && !set.is_retired())
         });
-        // For `diff` and `apply`, a set of the catalog does not count as unreached in the check below. If it is down,
-        // it gets the changes from the catalog later.
+        // A set that follows the catalog may be down: its topics are read from the catalog, and it gets the changes
+        // later. So do not count it as unreached.
         if file.is_some() {
             cx.reach.forget(catalog.sets.keys());
         }

@@ -48,6 +48,8 @@ pub(super) async fn plan(
         None => set.master.addr.clone(),
     };
     let mut chosen = chosen_sets(plan, state, name, entry);
+    // A file that names no sets normally means all of them. But if the catalog has the topic on only some sets, it
+    // stays on those: adding sets could undo an operator's resize, or map message keys to other queues.
     if entry.sets.is_none()
         && existing_config.is_some()
         && chosen.iter().any(|set| !set.topics.contains_key(name))
@@ -58,8 +60,6 @@ pub(super) async fn plan(
             .await?
             .is_some()
     {
-        // The file names no sets, which normally means all of them. But the catalog already has the topic on only some
-        // sets, so keep it on those. Adding sets could undo an operator's resize, or map message keys to other queues.
         chosen.retain(|set| set.topics.contains_key(name));
         cx.reach.warn("topics stay at their sets: to give one another set, name its `sets`, or use `mqadmin topic \
                        resize`".to_owned());
@@ -87,7 +87,7 @@ pub(super) async fn plan(
         }
         is_resized |= before.map(|topic| topic.write_queue_nums) != Some(after.write_queue_nums);
         planned.insert(id_of(set), (*after.base).clone());
-        // In the order configuration, change a set's count only if the set is active and the topic is not leaving it.
+        // The order configuration keeps its counts for inactive sets, and for sets that the topic is still leaving.
         if (after.write_queue_nums > 0 || !state.is_topic_leaving(set, name))
             && state.is_active(set)
         {
@@ -109,6 +109,7 @@ pub(super) async fn plan(
     };
     for risk in change.risks(cx).await {
         let path = path_of(name, entry, risk.setting_path());
+        // A new queue count could break a topic's order. `apply` avoids that by taking the steps of `topic resize`.
         if plan.add_risk(cx, &format!("topic {name}"), &path, &risk) == Reaction::Resize {
             plan.resizes.insert(name.to_owned(), planned.clone());
         }
@@ -144,6 +145,7 @@ fn add_topic_change(
 ) {
     let before = set.topics.get(name);
     let settings = of_topic(&after);
+    // `settings` has all attributes, but the request needs only the changed ones, as `+key`.
     after.extras.attributes = prefixed_changes(
         before.and_then(|topic| topic.extras.attributes.as_ref()),
         after.extras.attributes,
@@ -167,7 +169,7 @@ fn chosen_sets<'s>(
     entry: &Topic,
 ) -> Vec<&'s SetState> {
     let path = ["topics", name, "sets"];
-    // A topic that the catalog manages can be changed while a set is down. Other topics need the set's master.
+    // The catalog manages topics with placements, so they can change while a set is down. Others need the set's master.
     let takes_topic = |set: &&SetState| match has_placements(name) {
         true => state.is_active(set) || set.topics.contains_key(name),
         false => !set.is_down(),
@@ -230,6 +232,7 @@ fn apply_entry(entry: &Topic, attributes: &Attributes, mut topic: FullTopic) -> 
     topic
 }
 
+/// The YAML path of a topic's setting. In the file, `queues` may stand for both queue counts.
 fn path_of<'p>(name: &'p str, entry: &Topic, keys: &[&'p str]) -> Vec<&'p str> {
     match keys {
         ["readQueueNums" | "writeQueueNums"] if entry.queues.is_some() => {

@@ -1,5 +1,5 @@
-//! Plans the `users` and `quotas` sections. Each change of a user is first applied to a scratch table of the brokers'
-//! type `Users`, so that it is validated and normalized as a broker would do it.
+//! Plans the `users` and `quotas` sections. Each change of a user is first applied to a scratch `Users` table. Brokers
+//! use the same type, so the change is validated and normalized as at a broker.
 
 use minimq_common::acl::internal::{UserError, Users};
 use minimq_protocol::body::{AclInfo, Attributes, PolicyEntryInfo, PolicyInfo, UserInfo};
@@ -70,8 +70,7 @@ fn plan_user(
         _ => {}
     }
     let mut scratch_users = Users::default();
-    // Validate as if a Super user (`true`) created the user. That needs a password, so use a placeholder if it is
-    // unknown.
+    // `create` needs a password, so use a placeholder if it is unknown. `true` makes the caller a Super user.
     let mut with_password = user.clone();
     with_password
         .password
@@ -80,7 +79,7 @@ fn plan_user(
     let mut after = scratch_users.get(name).ok()??;
     let mut old = before.map(user_settings);
     let mut new = user_settings(&after);
-    // Send the password only if it changes, and show placeholders for it in the diff.
+    // `after` has no password. Add it only if it changes, and show placeholders for it in the diff.
     if before.is_none_or(|before| before.password != user.password) {
         after.password.clone_from(&user.password);
         if let Some(old) = &mut old {
@@ -121,6 +120,7 @@ fn plan_policies(
         return;
     }
     acl.policies = entry.policies.iter().map(policy_info).collect();
+    // Merge the existing policies first, so that the file's entries replace those for the same resource.
     for part in base
         .access
         .acls
@@ -184,7 +184,7 @@ pub(super) fn plan_quotas(plan: &mut Plan, sets: &[SetState], file: &ClusterFile
             let Some(changes) = prefixed_changes(before, Some(quotas.clone())) else {
                 continue;
             };
-            // An account may be defined in `plain_acl.yml` instead of as a user.
+            // With `plain_acl.yml`, an account need not be a user.
             if !set.access.has_acl_file
                 && !set.access.users.contains_key(account)
                 && !file.users.contains_key(account)
