@@ -51,7 +51,7 @@ const HEADINGS: &[(&str, &[&str])] = &[
     ("Broker's ID", &["#OffsetID"]),
 ];
 
-/// Columns that are dropped from any table that is too wide, the least useful first.
+/// Columns that a table may drop if it is too wide, the least useful first.
 pub(crate) const OPTIONAL_COLUMNS: &[&str] = &["#OffsetID", "#Hash", "#PolicyType"];
 
 /// The values of a topic's `perm`.

@@ -77,7 +77,7 @@ pub(super) async fn find(cx: &Context, fields: &Fields) -> Result<Delivery, Fail
     message_at(cx, &queue, offset).await?.ok_or_else(missing)
 }
 
-/// The view's name in URLs, its label, and its file extension.
+/// A `View` is a way to show a body. Returns its name in URLs, its label, and its file extension.
 fn view_names(view: View) -> [&'static str; 3] {
     match view {
         View::Json => ["json", "JSON", "json"],
@@ -133,10 +133,8 @@ fn body_section(message: &Delivery, fields: &Fields) -> Markup {
     }
 }
 
-/// Renders the message's state in one group, from the first source that knows it:
-/// 1. `states`, as reported by the broker.
-/// 2. `failed`, which is set if a retry or dead-letter copy exists.
-/// 3. `track`, which the admin client derives from the group's offsets.
+/// Renders the message's state in one group, as the broker reports it in `states`. If the group is not among them, the
+/// state is inferred: from a retry or dead letter of the message (`failed`), or else from the group's offset (`track`).
 fn group_state_badge(
     track: &MessageTrack,
     failed: Option<FailureOutcome>,
@@ -169,13 +167,12 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
     let record = message.record();
     let topic = record.topic();
     let dlq_group = name::group_of_dlq_topic(topic);
-    // For a timed message: its target topic and its due time.
-    let timer = (topic == name::TIMER_TOPIC).then(|| {
+    let target_and_due_ms = (topic == name::TIMER_TOPIC).then(|| {
         message
             .property(property::REAL_TOPIC)
             .zip(stored_due_ms(message.properties()))
     });
-    let timer = timer.flatten();
+    let target_and_due_ms = target_and_due_ms.flatten();
     let groups = match dlq_group {
         Some(_) => Ok(Vec::new()),
         None => site.cx.admin.groups_of_topic(topic).await,
@@ -207,7 +204,7 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
         ("Broker's id", html! { (message.offset_id()) }),
         (
             "Topic",
-            topic_link(timer.map_or(topic, |(target, _)| target)),
+            topic_link(target_and_due_ms.map_or(topic, |(target, _)| target)),
         ),
         (
             "Queue",
@@ -244,7 +241,7 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
         (body_section(&message, fields))
         h2 { "Details" }
         (definition_list(details))
-        @if let Some((target, due_ms)) = timer {
+        @if let Some((target, due_ms)) = target_and_due_ms {
             p {
                 "This is the record of a timed message for " (text::time(due_ms)) ". "
                 a href=(page_url("/timers", &[("topic", target), ("key", &message.id())])) {

@@ -84,7 +84,7 @@ pub(super) fn table_of(rows: &[MessageRow]) -> Table<'_, MessageRow> {
 #[derive(Default)]
 pub(super) struct SearchResults {
     pub(super) rows: Vec<MessageRow>,
-    /// How far the search has come.
+    /// A line that says how many messages have been searched.
     pub(super) progress: Markup,
     /// Text and URL of a link to older messages.
     pub(super) older_link: Option<(&'static str, String)>,

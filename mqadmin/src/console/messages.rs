@@ -29,8 +29,8 @@ fn parse_cursor(fields: &Fields) -> Option<SortKey> {
     ))
 }
 
-/// One page of a search by key or id. The brokers return at most `MAX_LOOKUP_RESULTS` messages for a key. The form's
-/// other conditions and the cursor are applied here.
+/// One page of a search by key or id. The brokers return at most `MAX_LOOKUP_RESULTS` messages for a key. This function
+/// then drops those that earlier pages have shown, and those that fail the form's other conditions.
 async fn search_by_key_or_id(
     site: &Site,
     topic: &str,
@@ -61,7 +61,7 @@ async fn search_by_key_or_id(
         selection.matches(message)
             && (key.is_empty() || message.keys().any(|message_key| message_key == key))
     };
-    // Each row is (message, whether it matches the form). Rows that do not match are removed only at the end, so that
+    // Each row is paired with whether it matches the form. Rows that do not match are removed only at the end, so that
     // the next page's cursor can advance past them.
     let mut rows: Vec<_> = messages
         .iter()
@@ -76,8 +76,8 @@ async fn search_by_key_or_id(
     let mut matching_indexes = (0..rows.len()).filter(|at| rows[*at].1);
     let next_page_start = matching_indexes.nth(MESSAGES_PER_PAGE);
     let has_more = messages.len() >= MAX_LOOKUP_RESULTS || next_page_start.is_some();
-    // The brokers' key index stores times only to the second. If one second has more matches than a lookup returns, the
-    // next lookup returns the same messages again, and paging cannot continue.
+    // Each lookup goes back from the cursor's time, but the brokers' key index stores times only to the second. If one
+    // second has more matches than a lookup returns, the next lookup returns the same messages, and paging is stuck.
     let notice = (has_more && rows.is_empty()).then(|| {
         format!("A search finds only the newest {MAX_LOOKUP_RESULTS} matches of one second. For older ones, enter an \
                  earlier time in \"Stored before\".")
@@ -102,7 +102,7 @@ async fn search_by_key_or_id(
             ),
         )
     });
-    rows.retain(|(_, is_kept)| *is_kept);
+    rows.retain(|(_, is_match)| *is_match);
     Ok(SearchResults {
         rows: rows.into_iter().map(|(row, _)| row).collect(),
         older_link,

@@ -1,5 +1,8 @@
 //! Links and previews for the web console's actions on a group's offset in one queue: set the offset, skip a message,
 //! or make it a dead letter.
+//!
+//! Each link carries the group's current offset, in the field `from` or `offset`, so that the action can fail if the
+//! group has moved on since.
 
 use maud::{Markup, html};
 use minimq_client::MessageQueue;
@@ -30,7 +33,7 @@ fn action_url(
     page_url(path, &fields)
 }
 
-/// Links to the actions that take a group past the message at this offset.
+/// The buttons for a message that blocks a group, on the diagnosis page.
 pub(super) fn skip_links(group: &str, queue: &MessageQueue, offset: i64) -> Markup {
     html! {
         (button("Move to the dead letters", &action_url("/dead-letter-message", group, queue, ("offset", offset))))
@@ -38,6 +41,7 @@ pub(super) fn skip_links(group: &str, queue: &MessageQueue, offset: i64) -> Mark
     }
 }
 
+/// The buttons for one queue on a group's page. `is_behind` says that the group has lag in this queue.
 pub(super) fn links(group: &str, queue: &MessageQueue, offset: i64, is_behind: bool) -> Markup {
     html! {
         (button("Set offset", &action_url("/set-offset", group, queue, ("from", offset))))

@@ -67,7 +67,7 @@ impl Page {
         self
     }
 
-    /// Adds a link that starts or stops automatic refreshes. An error page keeps refreshing too.
+    /// Adds a link that starts or stops automatic refreshes.
     pub(super) fn with_refresh_link(mut self, path: &str, fields: &Fields) -> Self {
         // Keep exactly one leading slash: a browser would read a path that begins with // as another host's address.
         let path = format!("/{}", path.trim_start_matches(['/', '\\']));
@@ -235,7 +235,7 @@ impl Fields {
             .transpose()
     }
 
-    /// The time range given by the two fields named `begin` and `end`.
+    /// The time range between two fields. `begin` and `end` are the fields' names.
     pub(super) fn period(&self, begin: &str, end: &str) -> Result<Period, Failure> {
         let time = |name| {
             self.optional(name)

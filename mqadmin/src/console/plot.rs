@@ -1,5 +1,5 @@
-//! Draws the web console's time series as SVG plots and sparklines. A `Series` has one optional value for each sample
-//! time in `times`, which are in ms.
+//! Draws the web console's time series as SVG plots and sparklines. Each `Series` is passed together with `times`,
+//! which holds the time of each of its values, in ms.
 
 use std::collections::VecDeque;
 use std::fmt::Write as _;
@@ -42,7 +42,7 @@ fn max_connected_interval_ms(times: &VecDeque<i64>) -> i64 {
         .zip(times.iter().skip(1))
         .map(|(a, b)| b - a)
         .collect();
-    // Ignore the first step: the console takes its second sample early.
+    // Ignore the first interval: the console takes its second sample early.
     if steps.len() > 1 {
         steps.remove(0);
     }

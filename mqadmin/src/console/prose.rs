@@ -8,9 +8,10 @@ use crate::failure::wording::{without_next_attempt, without_spans};
 
 /// A message without the details that only matter in a log.
 pub(super) fn without_log_details(message: &str) -> String {
-    // Drop the name server's error text, which only repeats that the topic is unknown.
+    // An error about an unknown topic ends with the name server's remark, which only repeats it.
     let before_remark = message.split(": No topic route info").next();
     let mut text = without_next_attempt(before_remark.unwrap_or(message).trim());
+    // Remove each passage from `start` through `end`.
     for (start, end) in [
         (" (os error ", ")"),
         (" (CODE: ", ")"),
@@ -34,8 +35,8 @@ pub(super) fn with_code_spans(text: &str) -> Markup {
     }
 }
 
-/// Renders an error message as a sentence, with a capital and a full stop. A first word with anything but lowercase
-/// letters may be a name or a configuration key, so it keeps its case.
+/// Renders an error message as a sentence, with a capital and a full stop. The first word is capitalized only if it
+/// consists of lowercase letters, because any other word may be a name or a configuration key.
 pub(super) fn sentence(message: &str) -> Markup {
     let mut text = without_log_details(message);
     let mut first_word = text

@@ -34,8 +34,8 @@ impl StatsSnapshot {
             .collect();
         update_roster(cx, roster).await?;
         let sets_without_master = roster.borrow().sets_without_master(&addresses);
-        // Record the filter servers only while some master is healthy. They are found through topic routes. Name
-        // servers may withhold those during an outage, and the filter servers would then seem missing.
+        // Record the filter servers only while some master (broker id 0) is healthy. During an outage, name servers may
+        // withhold the topic routes that list the filter servers, which would then seem missing.
         if brokers
             .iter()
             .any(|broker| broker.address.id == 0 && broker.state.is_healthy())
@@ -78,6 +78,7 @@ impl StatsSnapshot {
         self.has_all_masters() && self.masters().all(|broker| broker.stats.is_ok())
     }
 
+    /// Whether the master of each set has reported its consumer groups.
     pub(super) fn has_all_groups(&self) -> bool {
         self.has_all_masters() && self.errors.is_empty()
     }

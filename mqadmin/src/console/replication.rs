@@ -32,8 +32,8 @@ fn state_cell(set: &BrokerSet, node: &Node) -> Markup {
         return html! { (badge("bad", word)) br; (problem) };
     }
     if node.is_master() {
-        // Without a replication report, assume that all other running members are connected. Having no slave is fine
-        // for a broker that is configured to run alone (`IS_LONE_NODE`).
+        // Without a replication report, assume that the set's other running brokers are connected. Having no slave is
+        // fine for a broker that is configured to run alone (`IS_LONE_NODE`).
         return match info.map_or(set.running_count() - 1, |info| {
             info.ha_connection_info.len()
         }) {

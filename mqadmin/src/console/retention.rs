@@ -171,10 +171,10 @@ pub(super) async fn preview_effect(cx: &Context, fields: &Fields) -> Result<Mark
         .brokers_with_topic(cx, requested.topic)
         .await?;
     let change = requested.attribute_change();
-    let previews = cx.map_concurrently(&brokers, |addr| {
+    let expiry_previews = cx.map_concurrently(&brokers, |addr| {
         cx.admin.preview_attributes(addr, requested.topic, &change)
     });
-    let mut loss = RetentionLoss::from_previews(&brokers, previews.await);
+    let mut loss = RetentionLoss::from_previews(&brokers, expiry_previews.await);
     // If some broker was not reached, the number of messages that would be deleted is unknown.
     let unreached = cx.reach.take_unreached();
     loss.has_failed_preview |= !unreached.is_empty();

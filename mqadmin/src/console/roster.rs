@@ -1,5 +1,7 @@
 //! Remembers the brokers and filter servers that the web console has seen. Name servers forget a server that stops, so
 //! without this list a cluster that has lost a server would look healthy, and its totals would look complete.
+//!
+//! The user *dismisses* servers that were removed on purpose, with the button "Forget missing servers".
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +25,7 @@ type Server = (Pool, String);
 #[derive(Debug, Default)]
 pub(super) struct Roster {
     registered: BTreeSet<Server>,
-    /// The servers that are no longer registered, with the time at which each was first missed, in ms since 1970.
+    /// When each server was first missed, in ms since 1970.
     missing: BTreeMap<Server, i64>,
     /// The broker sets that the name servers still list, although no member is registered. Unlike `missing`, this
     /// includes sets that stopped before the console started.
@@ -74,6 +76,7 @@ impl Roster {
             self.missing.insert(server.clone(), now_ms);
         }
         let mut newcomers: Vec<&Server> = registered.difference(&self.registered).collect();
+        // A server that is back at its old address is no longer missing, and does not count as new.
         newcomers.retain(|server| self.missing.remove(*server).is_none());
         // Each new server replaces one missing server of its pool, because a server in a container may come back with
         // another address.
@@ -92,7 +95,7 @@ impl Roster {
         std::mem::take(&mut self.has_changed)
     }
 
-    /// The servers that are no longer registered: pool, address, and when each was first missed.
+    /// Each server's pool and address, and when it was first missed.
     pub(super) fn missing(&self) -> impl Iterator<Item = (&Pool, &str, i64)> {
         let all = self.missing.iter();
         all.map(|((pool, addr), since_ms)| (pool, addr.as_str(), *since_ms))
@@ -101,8 +104,7 @@ impl Roster {
     /// Adds the missing brokers to `state`, and removes the empty broker sets that the user has dismissed.
     pub(super) fn merge_into(&self, state: &mut ClusterState) {
         for set in &mut state.sets {
-            // Skip a set whose members are all known, from the brokers' `--peers` option or the name servers'
-            // elections. `state` already lists its missing members.
+            // `state` already has the missing brokers of a set of nodes, or of an elected set.
             if set
                 .nodes
                 .iter()
@@ -112,6 +114,7 @@ impl Roster {
             }
             let set_pool = Pool::BrokerSet(set.name.clone());
             for (_, addr, _) in self.missing().filter(|(pool, ..)| **pool == set_pool) {
+                // The broker id is unknown, so 0 stands in.
                 set.get_or_insert_node(addr, 0);
             }
         }

@@ -29,10 +29,10 @@ impl LagHistory {
     /// Adds a sample. A new series is first padded with `previous_samples` empty values, so that it lines up with the
     /// others.
     fn add(&mut self, previous_samples: usize, current_lags: &BTreeMap<String, i64>) {
-        let new_series = current_lags
+        let newcomers = current_lags
             .iter()
             .filter(|(name, _)| !self.0.contains_key(*name));
-        let (behind, up_to_date): (Vec<_>, Vec<_>) = new_series.partition(|(_, lag)| **lag > 0);
+        let (behind, up_to_date): (Vec<_>, Vec<_>) = newcomers.partition(|(_, lag)| **lag > 0);
         for (name, series) in &mut self.0 {
             push_bounded(series, current_lags.get(name).map(|lag| *lag as f64));
         }

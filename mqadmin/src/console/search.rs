@@ -1,5 +1,6 @@
 //! The web console's message search, which scans a topic's queues from the newest message backwards, and its live tail.
-//! Pages have no scripts, so both run in steps: each step's page makes the browser load the URL of the next step.
+//! Pages have no scripts. To show its progress, a long search therefore runs in *steps*: each step is one request,
+//! whose page makes the browser load the next.
 
 use std::time::{Duration, Instant};
 
@@ -17,8 +18,7 @@ use crate::queries::where_filter::WhereFilter;
 
 /// Maximum number of messages that a search examines, unless its form sets another limit.
 pub(super) const DEFAULT_SEARCH_LIMIT: i64 = 1_000_000;
-/// A search reports its progress after each `1 / PROGRESS_STEPS` of its limit, or after `STEP_TIME` if that comes
-/// first.
+/// A step ends when it has examined `1 / PROGRESS_STEPS` of the search's limit, or after `STEP_TIME`.
 const PROGRESS_STEPS: i64 = 10;
 const STEP_TIME: Duration = Duration::from_secs(3);
 /// Maximum number of queues in one search. The URL of the next page carries an offset for each.
@@ -108,8 +108,7 @@ fn parse_limit(fields: &Fields) -> Result<i64, Failure> {
 pub(super) async fn search_queues(site: &Site, fields: &Fields) -> Result<SearchResults, Failure> {
     let limit = parse_limit(fields)?;
     let already_searched = fields.number("searched").unwrap_or(0).clamp(0, limit - 1);
-    // Split the search into steps only if it has a filter. Without a filter every message matches, so a small step
-    // would only cut the page of results short.
+    // Without a filter on the content, every message matches, so a small step would only shorten the page of results.
     let has_filter = ["tag", "sql", "where", "text"].map(|name| fields.verbatim(name)) != [""; 4];
     let step_limit = if has_filter {
         limit / PROGRESS_STEPS
@@ -124,8 +123,8 @@ pub(super) async fn search_queues(site: &Site, fields: &Fields) -> Result<Search
     )
     .await?;
     let searched = already_searched.saturating_add(found.searched);
-    // The URL that continues the scan. An automatic step passes on the count of searched messages. The "older" link
-    // passes no count, so that search gets the full limit again.
+    // The URL of the next step carries the number of messages searched so far, because all steps share one limit. The
+    // link to older messages leaves it out, and so starts with the full limit again.
     let continuation_url = |searched: &str| {
         let search_params = ["since", "before", "limit"].map(|name| (name, fields.get(name)));
         let cursor_params = [("resume", &*found.resume), ("searched", searched)];
@@ -169,8 +168,8 @@ pub(super) async fn search_queues(site: &Site, fields: &Fields) -> Result<Search
     })
 }
 
-/// A table of a topic's newest messages, and error notices. A failure does not fail the page: an account may see a
-/// topic's stats without the right to read its messages.
+/// Returns a table of a topic's newest messages, and notices for the topic's page. If the read fails, the error
+/// replaces only the table, because an account may see a topic's stats without the right to read its messages.
 pub(super) async fn newest(site: &Site, topic: &str, queues: usize) -> (Markup, Vec<String>) {
     let fields = Fields::single("topic", topic);
     // The scan divides its limit among the queues, so this reads about the last `NEWEST_COUNT` messages of each.

@@ -1,5 +1,5 @@
-//! The forms and previews of the web console's actions that edit or delete a topic or a consumer group. An edit changes
-//! only the settings that were filled in; each broker keeps its other settings.
+//! The forms and previews of the web console's actions that edit or delete a topic or a consumer group. `Change` names
+//! these four actions. An edit changes only the settings that were filled in; each broker keeps its other settings.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -68,7 +68,7 @@ fn current_values(masters: &[MasterSettings], field: &Field) -> String {
     Vec::from_iter(BTreeSet::from_iter(values.map(label))).join(" or ")
 }
 
-/// The form's settings, which are its optional fields. The required fields name the cluster, and the topic or group.
+/// Every optional field of a form is a setting. The required fields name the cluster, and the topic or group.
 fn setting_fields(action: &Action) -> impl Iterator<Item = &Field> {
     action.fields.iter().filter(|field| !field.is_required)
 }
@@ -317,14 +317,14 @@ async fn count_messages(
         .map_err(Failure::from)
     {
         Ok(mut stats) => {
-            let is_here = |broker: &str| {
+            let is_among_masters = |broker: &str| {
                 masters
                     .iter()
                     .any(|master| master.address.broker_name == broker)
             };
             stats
                 .offset_table
-                .retain(|queue, _| is_here(&queue.broker_name));
+                .retain(|queue, _| is_among_masters(&queue.broker_name));
             Ok(TopicTotal::of(&stats).messages)
         }
         Err(failure) if failure.kind() == FailureKind::NotFound => Ok(0),

@@ -1,5 +1,4 @@
-//! The web console's state for one account: its cluster client, the plot history, the servers seen so far and the
-//! cached diagnosis. A background task samples the cluster for the plots.
+//! The web console's state for one account. A background task samples the cluster for the plots.
 
 use std::cell::RefCell;
 use std::rc::Rc;

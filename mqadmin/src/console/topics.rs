@@ -32,8 +32,8 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
     let (order, sort_links) = sorting(fields, Order::Name, "/topics", &["q", "all"])?;
     let kept_params = ["q", "all", "sort"];
     let (mut summaries, notices) = ranking::topics(cx, &topics, order, MAX_WAIT).await;
-    // Hide the rows without totals: name servers also list topics that the account may not see, and brokers return no
-    // totals for those. After an error, keep all rows, because the error may be why totals are missing.
+    // Name servers also list topics that the account may not see. Brokers report no numbers (`total`) for those, so
+    // hide such rows. After an error, keep all rows, because the error may be why the numbers are missing.
     summaries.retain(|row| row.total.is_some() || !notices.is_empty());
     let (page_rows, pager) = paginate(&summaries, fields, "/topics", &kept_params);
     let table = Table::of(page_rows)
@@ -50,6 +50,7 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
             html! { @if row.total.is_some() { (format!("{:.1}", row.rate())) } }
         })
         .number("Largest lag", |row| row.total.as_ref().map(|_| row.lag))
+        // `slowest` is the lag of the group whose oldest message has waited longest.
         .right_aligned("Lag time", |row| row.slowest.oldest_age_text())
         .nowrap("Last message", |row| {
             html! { @if let Some(total) = &row.total { (time(total.last_ms)) } }
@@ -75,14 +76,15 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
     Ok(Page::new("/topics", "Topics", body).notices(notices))
 }
 
+/// `total` is computed from the queues' offsets. The size and the rate are only in `summary`.
 fn summary_tiles(total: &TopicTotal, summary: Option<&TopicSummary<'_>>) -> Markup {
     let usage = summary.and_then(|summary| summary.total.as_ref());
     html! {
         dl.figures {
             (tile("Messages", html! { (number(total.messages)) }, None))
-            @if let Some(stored) = usage {
-                (tile("Stored", html! { (stored.size_text()) }, Some("an estimate".to_owned())))
-                (tile("In per second", html! { (format!("{:.1}", stored.rate)) }, None))
+            @if let Some(usage) = usage {
+                (tile("Stored", html! { (usage.size_text()) }, Some("an estimate".to_owned())))
+                (tile("In per second", html! { (format!("{:.1}", usage.rate)) }, None))
             }
             (tile("Queues", html! { (number(total.queues as i64)) }, None))
             (tile("Last message", html! { small { (time(total.last_ms)) } }, None))

@@ -11,16 +11,16 @@ use minimq_protocol::code::response::{NO_PERMISSION, SYSTEM_ERROR};
 pub(crate) enum Cause {
     ConnectionClosed,
     Certificate,
-    /// An address leads to a broker of another cluster. The error names the remedy.
+    /// An address leads to a broker of another cluster.
     WrongBroker,
-    /// A name server runs, but is cut off from the majority. The error names the remedy.
+    /// A name server runs, but is cut off from the majority.
     LoneNameServer,
     AccessControlOff,
     /// Access control has refused a user of ACL 2.0, RocketMQ 5's scheme of users and policies.
     UserDenied,
     /// Access control has refused an account that is not an ACL 2.0 user, or an anonymous request.
     AccountDenied,
-    /// A change of users or policies is not possible. The remark names the remedy.
+    /// A change of users or policies is not possible.
     UserChange,
     /// The configuration key can be changed only in the server's file, not at run time.
     FixedKey,
@@ -53,8 +53,7 @@ impl Cause {
                 remark,
                 ..
             } if remark.contains("AclException: User:") => Some(Self::UserDenied),
-            // Errors of user management have the same code as denied access. They begin with `USER_REMARK`, and are
-            // excluded here.
+            // A refused change of users has the same code as denied access, but its remark begins with `USER_REMARK`.
             Error::Refused { remark, .. }
                 if is_denied(error) && !remark.starts_with(USER_REMARK) =>
             {
@@ -110,7 +109,7 @@ impl Item {
         if !is_offline && !remark.ends_with("not exist") {
             return None;
         }
-        // "onsumer" matches both "Consumer" and "consumer".
+        // A missing queue is reported as "3@Orders is not exist". "onsumer" matches both "Consumer" and "consumer".
         Some(
             if remark.contains("queueId") || remark.ends_with("is not exist") {
                 Self::Queue
@@ -153,6 +152,7 @@ pub(crate) enum AccessProblem<'r> {
 }
 
 impl<'r> AccessProblem<'r> {
+    /// `reason` is a remark without its prefix, which is a Java class or `USER_REMARK`.
     pub(crate) fn of(reason: &'r str) -> Option<Self> {
         // RocketMQ appends a line of its stack trace, after a comma.
         let user_after = |start: &str| reason.strip_prefix(start)?.split(", ").next();

@@ -28,10 +28,12 @@ pub(super) async fn page(site: &Rc<Site>) -> Result<Page, Failure> {
     }
     diagnosis::refresh_if_stale(site).await;
     let samples = site.samples.borrow();
+    // "second" is the CSS class of a plot's second line.
     let rates = [
         ("in", "", &samples.incoming),
         ("out", "second", &samples.outgoing),
     ];
+    // A cluster of nodes lists its missing nodes itself, so forgetting would not hide them.
     let shows_forget_button =
         site.roster.borrow().has_missing() && overview.state.layout != Layout::Nodes;
     let body = html! {

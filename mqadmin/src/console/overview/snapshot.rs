@@ -35,14 +35,14 @@ pub(super) struct Overview {
 impl Overview {
     pub(super) async fn read(site: &Site) -> Result<Self, Failure> {
         let cx = &site.cx;
-        let (snapshot, topics, sets, state, (dead_letters, dead_letter_errors)) = tokio::join!(
+        let (stats, topics, sets, state, (dead_letters, dead_letter_errors)) = tokio::join!(
             StatsSnapshot::take(cx, &site.roster),
             cx.admin.topics(),
             sets::read(cx),
             ClusterState::read(cx, None),
             count_dead_letters(cx),
         );
-        let stats = snapshot?;
+        let stats = stats?;
         let (mut state, roster) = (state?, site.roster.borrow());
         roster.merge_into(&mut state);
         Ok(Self {

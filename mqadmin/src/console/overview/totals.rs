@@ -1,5 +1,4 @@
-//! The tiles with cluster-wide totals on the web console's home page: topics, groups, lag, dead letters and timed
-//! messages.
+//! The tiles with cluster-wide totals on the web console's home page.
 
 use maud::{Markup, html};
 
