@@ -30,7 +30,7 @@
 //! - A *saved context* is a named profile of name servers, account and TLS settings. It is unrelated to `Context`, in
 //!   which a command runs.
 //! - A command's *target* is the broker or cluster that `-b` or `-c` selects.
-//! - A set that a command needs but cannot use is recorded as *unreached*. The command reports it and exits with
+//! - A broker set that a command needs but cannot use is recorded as *unreached*. The command reports it and exits with
 //!   status 4, for an incomplete result.
 //! - A set *joins* the catalog when its own settings are merged into it. From then on it *follows* the catalog: it
 //!   applies each change, and keeps a copy. A broker's *standing* says whether it does so.
@@ -45,7 +45,7 @@
 //! - *Attributes* are the free-form settings of a topic, group or account. A request sets one with `+key=value`, and
 //!   removes one with `-key`.
 //! - A topic's *order configuration*, such as `broker-a:4;broker-b:4`, is the fixed list of queues to which producers
-//!   map its keys. The name servers store it.
+//!   map message keys. The name servers store it.
 //! - A *risk* is a harmful effect of a change that brokers would not refuse: the change loses messages, breaks their
 //!   order, or does not work as written.
 //! - To *deploy* a filter is to store its module at the brokers, as the next version of that filter. An *attachment*

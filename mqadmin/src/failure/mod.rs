@@ -184,7 +184,7 @@ impl Failure {
         with_addr(self.describe(), addr)
     }
 
-    /// As [`describe_at`](Self::describe_at), for an error that does not end the command.
+    /// As [`describe_at`](Self::describe_at), for a client error.
     pub(crate) fn describe_error_at(addr: &str, error: &Error) -> String {
         with_addr(describe_client_error(error), addr)
     }

@@ -55,8 +55,8 @@ impl<'r> Reset<'r> {
             for_cpp,
         } = self;
         // Prepare the command that is suggested if a set is not reached. `SET` stands for that set, so that the other
-        // sets are not reset again. The suggestion gives the current time in place of `LATEST`. Otherwise it would skip
-        // the messages that arrive before it is run.
+        // sets are not reset again. The current time replaces `LATEST`, which would also skip the messages that arrive
+        // before the user runs the command.
         let time = if timestamp == times::LATEST {
             text::now_ms()
         } else {

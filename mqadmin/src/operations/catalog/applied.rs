@@ -55,7 +55,7 @@ enum NotApplied {
     Unavailable(String),
     /// The broker serves clients without the change.
     Behind(String),
-    /// The broker refused the status request. Perhaps the change was to the caller's own password.
+    /// The broker refused the status request, perhaps because the user has just changed their own password.
     Unknown(Error),
 }
 

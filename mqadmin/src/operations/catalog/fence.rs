@@ -22,18 +22,18 @@ pub(crate) enum Fence {
     Down,
 }
 
-/// Records in the catalog that the site is fenced (`Up`) or open (`Down`). If `catalog` is given, fails unless the
-/// catalog has that id, so that the wrong site is not changed. Only the id tells the old site from the new one: they
-/// have the same `--key` and cluster name, and may have had the same address.
+/// Records in the catalog that the site is fenced (`Up`) or open (`Down`). Fails if `expected_id` is given and is not
+/// the catalog's id, so that the wrong site is not changed. Only the id tells the old site from the new one: they have
+/// the same `--key` and cluster name, and may have had the same address.
 pub(crate) async fn set_fence(
     cx: &Context,
     cluster: &str,
-    catalog: Option<&str>,
+    expected_id: Option<&str>,
     fence: Fence,
 ) -> Result<Version, Failure> {
     edit_catalog(cx, cluster, |content, edits| {
         let id = &content.version.id;
-        if let Some(wanted) = catalog.filter(|wanted| wanted != id) {
+        if let Some(wanted) = expected_id.filter(|wanted| wanted != id) {
             return Err(Failure::Usage(format!(
                 "nothing is changed, because this site has the catalog {id}, not {wanted}: give -n the old site's own \
                  addresses"

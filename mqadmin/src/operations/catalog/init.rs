@@ -26,6 +26,7 @@ pub(crate) struct Init<'i> {
     pub(crate) cluster: &'i str,
     /// The sets whose values win a conflict, in order of preference.
     pub(crate) prefer: &'i [String],
+    /// The sets to leave out.
     pub(crate) without: &'i [String],
 }
 
@@ -129,7 +130,7 @@ impl Init<'_> {
         let by_set = Vec::from_iter(brokers.chunk_by(|a, b| a.broker_name == b.broker_name));
         let mut sets = Vec::new();
         for answer in cx
-            .map_concurrently(&by_set, |members| Candidate::read(cx, members))
+            .map_concurrently(&by_set, |set_brokers| Candidate::read(cx, set_brokers))
             .await
         {
             match answer {
@@ -253,7 +254,7 @@ impl Init<'_> {
     }
 
     /// Finishes an interrupted run by admitting the sets that have been running since before the catalog was created. A
-    /// set that was started later must join explicitly, because its store may come from a backup.
+    /// set that has started since then needs `cluster join`, because its store may come from a backup.
     async fn admit_remaining_sets(
         &self,
         cx: &Context,
@@ -268,8 +269,8 @@ impl Init<'_> {
             failures: Vec::new(),
         };
         for set in sets.iter().filter(|set| !set.is_member()) {
-            // A set that has not joined still serves clients only if it has not been restarted since the catalog was
-            // created.
+            // Once the catalog exists, a set that starts without having joined serves no clients. So a set that
+            // `serves` has been running since before.
             let outcome = if set.settings.report.serves {
                 set.join(cx, self.prefer).await
             } else {
@@ -328,7 +329,7 @@ impl InitSnapshot {
         let must_be_replaced = match self.newest_copy() {
             // Some sets follow this catalog. It is outdated if one of them has changes that the name servers have lost.
             Some(_) if is_followed => self.sets.iter().any(|set| set.is_ahead_of(version)),
-            // The sets have only copies of another catalog: the higher revision wins.
+            // The sets' copies all have another id than this catalog. The higher revision wins.
             Some(newest) => revision_of(newest.applied_version()) > version.revision,
             // No set has a copy, so none has joined. If the catalog is unchanged since its creation and all sets still
             // serve clients, a first run was killed right after publishing it. Start over, because the sets' local
@@ -362,19 +363,20 @@ impl InitSnapshot {
     }
 
     /// Rebuilds the entries from the copy at the set `newest`, or from the name servers' catalog if that is newer. The
-    /// settings of a set without a copy are merged in. For a set with a copy, only its differences are recorded.
+    /// settings of a set without a copy are merged in. Those of the other sets are only compared with the entries.
     fn rebuild(&self, newest: &Candidate, prefer: &[String]) -> Result<(Origin, Merge), Failure> {
         let (source, mut values) = match &self.catalog {
-            Some(remaining)
-                if remaining.version.revision > revision_of(newest.applied_version()) =>
+            Some(published)
+                if published.version.revision > revision_of(newest.applied_version()) =>
             {
-                ("the name servers", values_of(remaining.entries.values()))
+                ("the name servers", values_of(published.entries.values()))
             }
             _ => (newest.name(), values_of(&newest.settings.copy)),
         };
         // Drop the tombstones of deleted topics (the kinds `Mark` and `DroppedMarks`): after a rebuild, nobody can tell
-        // which messages they applied to. Drop the users too. A set keeps its users outside its copy of the catalog,
-        // with their own version, so `newest_users` chooses them separately.
+        // which messages they applied to.
+        //
+        // Replace the users, because a set stores them apart from its copy, with their own `users_version`.
         values.retain(|key, _| {
             !matches!(
                 Kind::split(key),
@@ -395,8 +397,8 @@ impl InitSnapshot {
         Ok((Origin::Rebuilt(source.to_owned()), merge))
     }
 
-    /// The user entries of the one source that has the newest users. A union over all sets would bring deleted users
-    /// back.
+    /// The users of the name servers' catalog or of a single set, whichever are newest. A union over all sets would
+    /// bring deleted users back.
     fn newest_users(&self) -> Values {
         let with_users = self
             .sets
@@ -407,8 +409,8 @@ impl InitSnapshot {
             .map(|set| &set.settings);
         let set_revision = revision_of(newest.and_then(|settings| settings.users_version.as_ref()));
         let mut values = match &self.catalog {
-            Some(remaining) if CatalogUsers::last_change(remaining) > Some(set_revision) => {
-                values_of(remaining.entries.values())
+            Some(published) if CatalogUsers::last_change(published) > Some(set_revision) => {
+                values_of(published.entries.values())
             }
             _ => newest
                 .map(|settings| settings.own.clone())

@@ -1,7 +1,6 @@
 //! `cluster join`: merges a set's local settings into the catalog, and then admits the set at the resulting version.
 //!
-//! `cluster init` builds a new catalog from all sets at once, and then admits each set: with `admit_with_late_changes`
-//! to a cluster's first catalog, and with `admit` to a rebuilt one.
+//! `cluster init` does its own merging, and uses `Candidate` to read and admit the sets.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -51,18 +50,18 @@ pub(super) fn unchecked_broker_warning(who: &str) -> String {
 }
 
 impl Candidate {
-    /// Reads a set's settings, after checking that its registered brokers, `members`, support a catalog. `None` if none
-    /// of them is a master.
+    /// Reads a set's settings, after checking that its registered `brokers` support a catalog. `None` if none of them
+    /// is a master.
     pub(crate) async fn read(
         cx: &Context,
-        members: &[BrokerAddress],
+        brokers: &[BrokerAddress],
     ) -> Result<Option<Self>, Failure> {
         for BrokerAddress {
             broker_name,
             id,
             addr,
             ..
-        } in members
+        } in brokers
         {
             match cx.admin.catalog_standing(addr).await {
                 Err(error) if is_unsupported_request(&error) => {
@@ -76,7 +75,7 @@ impl Candidate {
                 answer => drop(answer?),
             }
         }
-        let Some(master) = members.iter().find(|member| member.id == 0) else {
+        let Some(master) = brokers.iter().find(|broker| broker.id == 0) else {
             return Ok(None);
         };
         let settings = cx.admin.settings_of_set(&master.addr).await?;
@@ -121,9 +120,9 @@ impl Candidate {
     /// Merges the set's settings into the catalog, and admits the set. `prefer` names the side that wins a conflict:
     /// the set or the catalog.
     ///
-    /// A set that has already joined may join again, for this case: a topic was deleted in the catalog, but the set has
-    /// stored messages of it since. The set then holds the deletion back, and reports it as pending. Joining again
-    /// merges nothing. It only makes the set skip such deletions and keep the topics.
+    /// A set that has already joined may join again, in order to keep topics that the catalog has deleted. If a set has
+    /// stored messages of a topic after its deletion, it leaves the deletion pending. The second join merges nothing,
+    /// but makes the set skip such deletions.
     pub(crate) async fn join(&self, cx: &Context, prefer: &[String]) -> Result<Joined, Failure> {
         let cluster = &self.master.cluster;
         // If the set uses access control, the name servers must too, because the catalog will hold its passwords. An
@@ -202,15 +201,15 @@ impl Candidate {
         Ok(merge)
     }
 
-    /// Asks the set's master to follow the catalog from `version` on. `local` holds the set's settings that were merged
-    /// into that version. The master refuses with a conflict if its settings have changed since.
+    /// Asks the set's master to follow the catalog from `version` on. `merged` is the state of the set's settings on
+    /// which that version is based. The master refuses with a conflict if its settings have changed since.
     pub(super) async fn admit(
         &self,
         cx: &Context,
-        local: &Values,
+        merged: &Values,
         version: &Version,
     ) -> Result<(), Failure> {
-        let join = Join::new(version.clone(), local.clone());
+        let join = Join::new(version.clone(), merged.clone());
         let admin = cx.slow_admin(JOIN_TIMEOUT);
         let answer = admin
             .raw(

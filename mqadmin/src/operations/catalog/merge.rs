@@ -272,8 +272,8 @@ pub(super) struct SourceValue<'v> {
     source: &'v str,
     key: &'v str,
     value: &'v Opaque,
-    /// For a topic: the set whose own placement is compared with its placement in the catalog. With `None`, placements
-    /// are ignored, since they may well differ between sets.
+    /// For a topic: the one set whose placement `describe_difference` compares. With `None`, placements are ignored,
+    /// since they may well differ between sets.
     compared_set: Option<&'v str>,
 }
 
@@ -367,7 +367,7 @@ impl<'v> SourceValue<'v> {
                     settings.extend(numbers.map(|(key, number)| (key.to_owned(), number.into())));
                 }
             }
-            // `at` is the time at which the key was set.
+            // `at` is the time at which the setting was changed.
             Some(Kind::BrokerKey) => _ = settings.remove("at"),
             Some(Kind::Group) => {
                 // Compare a group's consume modes, and its settings with defaults filled in. Its name does not matter.

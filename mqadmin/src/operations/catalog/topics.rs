@@ -39,8 +39,7 @@ pub(crate) struct PlacedTopic {
 }
 
 impl PlacedTopic {
-    /// Reads the topic's state. `None` if the cluster has no catalog, or if the catalog stores no placements for this
-    /// kind of topic.
+    /// `None` if the cluster has no catalog, or for a system, retry or dead-letter topic, which has no placements.
     pub(crate) async fn read(
         cx: &Context,
         target: &Target,

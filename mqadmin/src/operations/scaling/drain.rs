@@ -1,6 +1,7 @@
 //! `broker drain` and `broker resume`: moves producers away from a set, or back to it.
 //!
-//! For most topics it is enough to change the set's state. Two kinds of topic also need a `TopicMove`:
+//! For most topics it is enough to mark the set as draining or active. Two kinds of topic also need a resize, which is
+//! planned as a `TopicMove`:
 //!
 //! - A topic that only the drained set can serve gets a placement at another set.
 //! - An ordered topic's keys move to other queues, so its sends are paused until the old messages are consumed.
@@ -12,8 +13,8 @@
 //! 3. For a drain, *seal* the set, so that it refuses sends.
 //! 4. Unpause each topic once its groups have no lag.
 //!
-//! After an interruption, the same command continues from the progress stored in the topics' catalog entries. The
-//! opposite command undoes what was done.
+//! An unfinished resize is recorded in its topic's catalog entry, with the set's name in `for_set`. After an
+//! interruption, the same command continues from these records, and the opposite command undoes what was done.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -156,6 +157,7 @@ async fn plan(
     direction: Direction,
 ) -> Result<Vec<TopicMove>, Failure> {
     let snapshot = TopicsSnapshot::take(session).await?;
+    // The topics that the user has declared as ordered must exist.
     if let Some(topic) = session
         .ordered_topics
         .iter()
@@ -201,8 +203,8 @@ async fn plan(
     Ok(moves)
 }
 
-/// The stopped sets to which topics would have to send after the drain. These are the other writable sets of each topic
-/// whose only running writable set is `set`.
+/// Finds the topics that have write queues at `set` but at no other running set. Returns the stopped sets at which they
+/// have write queues.
 fn stopped_alternative_sets<'s>(
     session: &Session<'_>,
     set: &str,
@@ -257,25 +259,24 @@ impl Planner<'_> {
         if !pauses && !needs_other_set {
             return Ok(None);
         }
-        // For a paused topic, this takes over the interrupted run's resize record, with its `from` and its step.
+        // If the topic is paused, the move continues the interrupted run's resize, and keeps its `from` and its step.
         let mut change = TopicMove::new(session, topic, entry, to, pauses)?;
         let resize = &mut change.resize;
         resize.for_set = Some(set.to_owned());
-        // The interrupted run went in the opposite direction, for example a drain that this resume undoes. The step
-        // `Aborting` makes the move end at `from`, the placements before that run.
+        // If the interrupted run went in the opposite direction, undo it: the step `Aborting` makes the move end at
+        // `from`, the placements before that run.
         if unfinished.is_some()
             && !direction.is_goal_reached(set, &resize.to)
             && direction.is_goal_reached(set, &resize.from)
         {
             resize.step = ResizeStep::Aborting;
         } else if pauses {
-            // An earlier run was interrupted while aborting this resize. Go forward again instead.
+            // If the interrupted run was undoing the resize, go forward again.
             if resize.step == ResizeStep::Aborting {
                 resize.step = ResizeStep::Switched;
             }
-            // This is a new move, and the set is inactive. Producers see no write queues there, even if
-            // `updateTopic -c` has configured some. So record 0 write queues in `from`, the state to which an abort
-            // would return.
+            // Producers see no write queues at an inactive set, even if `updateTopic -c` has configured some. So a new
+            // move records none in `from`, the placements to which an abort would return.
             if unfinished.is_none() && !session.is_active(set) {
                 resize
                     .from
@@ -357,8 +358,8 @@ async fn execute_moves(
 ) -> Result<(), Failure> {
     session.switch(moves).await?;
     set_state(session, set, direction).await?;
-    // Wait until all name servers know the new state. Each set has a topic of its own name, whose route has one write
-    // queue while the set is active, and none otherwise.
+    // Wait until all name servers know the new state. They show it in the route of the topic that is named after the
+    // set: it has one write queue while the set is active, and none otherwise.
     let expected_queues = BTreeMap::from_iter((direction == Direction::Resume).then_some((set, 1)));
     wait_for_routes(session, &BTreeMap::from([(set, expected_queues)])).await?;
     // A sealed set refuses sends, so producers must have the new routes first.

@@ -67,8 +67,8 @@ impl SetCapabilities {
         }
     }
 
-    /// Fails if this set advertises no address, or the same one as `other`. Classic clients that use the gateways of
-    /// `other` would then get no route for a topic with queues at this set.
+    /// Fails if `other` advertises an address, and this set advertises none or the same one. Classic clients that use
+    /// the gateways of `other` would then get no route for a topic with queues at this set.
     pub(super) fn check_address(&self, other: &Self) -> Result<(), Failure> {
         let (address, other_address) = (self.advertised.as_deref(), other.advertised.as_deref());
         address_conflict(&self.set, address, &other.set, other_address)

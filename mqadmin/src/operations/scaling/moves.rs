@@ -1,4 +1,5 @@
-//! Moves topics to new placements.
+//! Moves topics to new placements. A `TopicMove` is this run's plan for one topic. Its progress is stored as a `Resize`
+//! in the topic's catalog entry. That record names the run that *owns* it, and another run may take it over.
 //!
 //! An ordered topic goes through these steps. Other topics get their new queues at once, and start at step 3.
 //!
@@ -7,8 +8,8 @@
 //! 3. `Shrinking`: the queues to be removed are still readable.
 //!
 //! A command calls `switch` (steps 1 and 2), `propagate_routes` if it has to wait for producers, and `unpause`.
-//! `unpause` ends the resize, or enters step 3 if there are queues to remove. The command then removes them itself. All
-//! topics of one command take each step together, so that they share the waits.
+//! `unpause` ends the resize, or enters step 3 and leaves the removal of the queues to the command. All topics of one
+//! command take each step together, so that they share the waits.
 //!
 //! To undo a paused resize, a command sets the step `Aborting` and makes the same calls. They then lead back to the old
 //! placements.
@@ -27,7 +28,6 @@ use crate::failure::Failure;
 use crate::output::report;
 use crate::queries::remains::summary;
 
-/// The planned change of one topic's placements.
 pub(crate) struct TopicMove {
     pub(crate) topic: String,
     /// The topic's entry when the move was planned.
@@ -323,21 +323,21 @@ impl Session<'_> {
     /// Fails if these moves cannot begin yet: a name server is down, a set cannot host a topic, or unconsumed messages
     /// would make a pause long. The caller retries on a `not_yet` error.
     async fn check_preconditions(&self, moves: &[TopicMove]) -> Result<(), Failure> {
-        let mut unpaused = Vec::from_iter(
+        let mut not_yet_paused = Vec::from_iter(
             moves
                 .iter()
                 .filter(|topic_move| !topic_move.base_entry.is_paused()),
         );
         // Skip the name server check if a topic is paused already: waiting would prolong the pause.
-        if !unpaused.is_empty() && unpaused.len() == moves.len() {
+        if !not_yet_paused.is_empty() && not_yet_paused.len() == moves.len() {
             check_name_servers(self).await?;
         }
-        self.check_capabilities(&unpaused).await?;
-        unpaused.retain(|topic_move| topic_move.pauses());
+        self.check_capabilities(&not_yet_paused).await?;
+        not_yet_paused.retain(|topic_move| topic_move.pauses());
         // A pause lasts until the lag is consumed. Groups with connected members may lag by up to `--max-lag`. Any
         // other lag must be zero, because nobody would consume it.
         let (mut running_lag, stalled_lag): (Vec<_>, Vec<_>) = self
-            .blocking_lag(&unpaused)
+            .blocking_lag(&not_yet_paused)
             .await?
             .into_iter()
             .partition(|item| item.has_members);
@@ -498,9 +498,8 @@ impl Session<'_> {
         .await
     }
 
-    /// Like `edit_owned`, for an edit that may end the resize. Each refresh of the catalog fails if this run no longer
-    /// owns a topic in `owned_topics`. So the topics are first removed from `owned_topics`. Otherwise the end of their
-    /// resize would look like a takeover.
+    /// Like `edit_owned`, for an edit that may end the resize. The topics leave `owned_topics` first, because
+    /// `Session::refresh` would otherwise mistake the end of their resize for a takeover, and fail.
     pub(super) async fn finish_owned(
         &self,
         moves: &[&TopicMove],

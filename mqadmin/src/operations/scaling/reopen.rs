@@ -2,8 +2,9 @@
 //! messages there. This module makes those messages readable again, by giving each affected topic a placement at the
 //! set with read queues only.
 //!
-//! Those queues are needed only until they are consumed, like the surplus queues of a resize in its step `Shrinking`.
-//! So the placement is added to the resize record's `from` but not to its `to`, as if a resize were about to remove it.
+//! Those queues are needed only until they are consumed. So the topic gets the record of a resize that has only their
+//! removal left to do: its step is `Shrinking`, and the set is in its old placements (`from`) but not in its new ones
+//! (`to`).
 
 use std::collections::BTreeMap;
 
@@ -35,7 +36,7 @@ pub(super) async fn reopen(session: &Session<'_>, set: &str) -> Result<(), Failu
     }
     let mut placements = BTreeMap::new();
     for (topic, entry) in session.all::<TopicEntry>()? {
-        // The broker counts some messages without reading them. Such an item has no topic, and may belong to any topic.
+        // The broker counts some messages without reading them, and so cannot name their topic.
         let may_belong =
             |item: &RemainingMessages| item.topic.as_ref().is_none_or(|name| *name == topic);
         // The topic was once at this set (`left`), and may have abandoned messages there. As a first guess of its queue
@@ -113,8 +114,8 @@ async fn find_covering_queue_count(
     Ok(queues)
 }
 
-/// Counts the unconsumed messages at the set. `first_queues` restricts the count to its topics, each from the given
-/// queue id on. `None` counts everything.
+/// Counts the unconsumed messages at the set. `first_queues` names the topics to include, each with the queue id at
+/// which counting starts. `None` counts everything.
 async fn count_remains(
     session: &Session<'_>,
     set: &str,

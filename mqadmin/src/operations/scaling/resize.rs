@@ -89,7 +89,7 @@ pub(crate) async fn resize(
     .await
 }
 
-/// Gives an ordered topic the placements that another command has planned.
+/// Resizes an ordered topic for a command such as `topic alter`, which has planned the new placements.
 pub(crate) async fn resize_to(
     cx: &Context,
     cluster: &str,
@@ -147,8 +147,8 @@ async fn plan_and_run(
     })?;
     let change = plan(&snapshot, entry)?;
     let to = &change.resize.to;
-    // Refuse if an earlier resize has paused the topic, and this command cannot continue that resize. This is so if the
-    // resize has another target, belongs to the drain or resume of a set (`for_set`), or is being aborted.
+    // If an earlier resize has paused the topic, this command continues it. That is impossible if the resize has
+    // another target, belongs to the drain or resume of a set (`for_set`), or is being aborted.
     if let Some(resize) = entry.resize.as_ref().filter(|_| entry.is_paused())
         && (resize.to != *to || resize.for_set.is_some() || resize.step == ResizeStep::Aborting)
     {
@@ -212,9 +212,7 @@ pub(crate) async fn abort(session: &Session<'_>, topic: &str) -> Result<Resized,
     }
     let mut change = TopicMove::new(session, topic, &entry, resize.to.clone(), true)?;
     change.resize.step = ResizeStep::Aborting;
-    // In the step `Closed`, sends are paused but no queue has changed, so ending the pause is enough. But if another
-    // run has advanced the resize meanwhile, `unpause_unswitched` does nothing. Producers may then have seen the new
-    // queues, so the full abort below follows: it takes the steps of a resize, with the old placements as the target.
+    // In the step `Closed`, sends are paused but no queue has changed, so ending the pause is enough.
     if resize.step == ResizeStep::Closed && !session.cx.dry_run {
         session
             .unpause_unswitched(&|name, current| name == topic && current == resize)
@@ -229,6 +227,8 @@ pub(crate) async fn abort(session: &Session<'_>, topic: &str) -> Result<Resized,
             });
         }
     }
+    // This or another run has gone beyond `Closed`, so producers may have seen the new queues. Take the steps of a
+    // resize, with the old placements as the target.
     let abort_command = format!("topic resize {topic} --abort");
     run(session, change)
         .await
@@ -313,8 +313,8 @@ async fn run(session: &Session<'_>, change: TopicMove) -> Result<Resized, Failur
     Ok(Resized { change, remains })
 }
 
-/// Removes the old queues once they are consumed. It waits as long as every group with messages left has connected
-/// members. If any messages have no connected consumer, it keeps the queues and returns what is left in them.
+/// Waits until the old queues are consumed, and removes them. If they have messages that no connected consumer will
+/// read, keeps the queues and returns what is left in them.
 async fn remove_old_queues(
     session: &Session<'_>,
     change: &TopicMove,

@@ -1,6 +1,7 @@
 //! `broker retire`: marks a drained set as retired in the catalog, and removes its placements from all topics.
 //!
-//! A set that still has remains cannot be retired, unless the user names each kind of them in `--abandon`.
+//! A set that still has *remains*, such as unread messages or timers, cannot be retired, unless the user gives up each
+//! of their kinds with `--abandon`.
 
 use std::collections::BTreeSet;
 
@@ -20,8 +21,8 @@ pub(crate) async fn retire(
     abandoned: &BTreeSet<RemainsKind>,
 ) -> Result<Vec<RemainingMessages>, Failure> {
     let was_retired = session.require_broker_set(set)?.state == SetState::Retired;
-    // If the set has no master, its messages cannot be counted, so the user must give `--abandon all`. The drain is
-    // then done here, and no step waits for the set to respond.
+    // If the set has no master, its messages cannot be counted, so the user must give `--abandon all`. This command
+    // then drains the set too, without waiting for it to respond.
     if !session.masters().await?.contains_key(set) {
         if !was_retired && abandoned.len() < RemainsKind::ALL.len() {
             return Err(Failure::Unreached(format!(
@@ -43,6 +44,7 @@ pub(crate) async fn retire(
         .all::<TopicEntry>()?
         .values()
         .any(|entry| entry.sets.contains_key(set));
+    // An earlier run has left nothing to do.
     if was_retired && !has_placements {
         return Ok(Vec::new());
     }
@@ -157,8 +159,8 @@ async fn remove_placements(session: &Session<'_>, set: &str) -> Result<(), Failu
             }
             // Let this edit succeed even if the catalog is at its size limit: urgent edits may use reserved space.
             edits.is_urgent = true;
-            // Clear `wiped`, which says that the set's store was replaced by an empty one: whatever the lost store held
-            // is given up now.
+            // `wiped` says that the set has lost its store, so that its former messages cannot be counted. Those are
+            // given up now, so clear the flag.
             edits.set(
                 set,
                 &SetEntry {
