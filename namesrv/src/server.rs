@@ -31,7 +31,7 @@ use crate::registry::{Registry, View};
 const FIRST_SCAN_DELAY: Duration = Duration::from_secs(5);
 const KV_LOG_DELAY_AND_INTERVAL: (Duration, Duration) =
     (Duration::from_secs(60), Duration::from_secs(600));
-/// How often order configurations are migrated from the KV file to the catalogs.
+/// How often to check the KV file for order configurations whose topics are now in a catalog, and move them there.
 const ORDER_MIGRATION_INTERVAL: Duration = Duration::from_secs(2);
 const ACL_RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -255,7 +255,7 @@ impl Running {
     }
 }
 
-fn real_machine(config: &NamesrvConfig) -> Result<Machine, StartError> {
+fn real_disk_and_network(config: &NamesrvConfig) -> Result<Machine, StartError> {
     let client =
         consensus::client(config).map_err(|error| StartError::Listen(io::Error::other(error)))?;
     Ok(Machine {
@@ -265,7 +265,7 @@ fn real_machine(config: &NamesrvConfig) -> Result<Machine, StartError> {
 }
 
 impl State {
-    /// Reads the name server's files. Without a `simulated` machine, it uses the real disk and network.
+    /// Reads the name server's files. A simulation passes `simulated` to replace the disk and network that Raft uses.
     pub(crate) fn open(
         config: Arc<Config<NamesrvConfig>>,
         embedding: Embedding,
@@ -283,6 +283,7 @@ impl State {
         let max_kv_bytes =
             usize::try_from(config_values.max_kv_config_size.0).unwrap_or(usize::MAX);
         let kv = KvConfig::load(config_values.kv_config_path.clone(), max_kv_bytes)?;
+        // `users` are the accounts of a broker in the same process. They protect this name server too.
         let has_broker_users = users.is_some();
         let access = if config_values.acl_enable || has_broker_users {
             let settings = crate::handler::access_settings(&config_values);
@@ -299,7 +300,7 @@ impl State {
             Some((id, peers)) => {
                 let machine = match simulated {
                     Some(machine) => machine,
-                    None => real_machine(&config_values)?,
+                    None => real_disk_and_network(&config_values)?,
                 };
                 Some(Consensus::open(
                     id,
@@ -346,8 +347,9 @@ impl State {
             Self::remove_silent_brokers,
         );
         self.spawn_periodic(stop, KV_LOG_DELAY_AND_INTERVAL, |state| state.kv.log());
-        let follows = follow_administrators(self.clone());
-        tokio::spawn(stop.clone().run_until_cancelled_owned(follows));
+        // Keeps the admin accounts up to date with the users in the catalogs.
+        let admin_sync = follow_administrators(self.clone());
+        tokio::spawn(stop.clone().run_until_cancelled_owned(admin_sync));
         if let Some(consensus) = &self.consensus {
             let times = (ORDER_MIGRATION_INTERVAL, ORDER_MIGRATION_INTERVAL);
             self.spawn_periodic(stop, times, Self::migrate_orders_to_catalog);

@@ -1,6 +1,6 @@
 //! HMAC signatures for access control (`AclUtils` of RocketMQ 4.9.8). Clients sign requests, and servers verify them.
-//! An account's secret has two more uses. With it, gRPC clients sign the current date instead of the request, and
-//! brokers make the *proofs* with which they authenticate to each other.
+//! An account's secret has two more uses: gRPC clients sign the current date instead of the request, and brokers make
+//! the *proofs* with which they authenticate to each other.
 //!
 //! A request's signature covers the values of its ext fields except `Signature`, sorted by name, and then its body. It
 //! does not cover the fixed header fields `code`, `opaque`, `flag` and `remark`.

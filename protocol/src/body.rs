@@ -70,9 +70,9 @@ pub use users::*;
 
 /// Declares a body: a struct with public fields, `Default`, reading and writing.
 ///
-/// `struct Name: FLAVOUR, large { field: Type = "jsonName" | "otherName", default expression; … }`. Fields must be
-/// sorted by their JSON names, because Java writes them in that order. The compiler checks this. `FLAVOUR` is
-/// `Standard` or `Fastjson`. `large` raises the size limit, for bodies that hold the tables of a whole broker.
+/// `struct Name: FLAVOUR, large { field: Type = "jsonName" | "otherName", default VALUE; … }`. Fields must be sorted by
+/// their JSON names, because Java writes them in that order. The compiler checks this. `FLAVOUR` is `Standard` or
+/// `Fastjson`. `large` raises the size limit, for bodies that hold the tables of a whole broker.
 macro_rules! body {
     (
         $(#[$attribute:meta])*

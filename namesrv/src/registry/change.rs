@@ -6,7 +6,7 @@ use std::sync::Arc;
 /// A change of the registry. `Display` formats it as a log line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Change {
-    /// An address has registered, for the first time or again.
+    /// An address has registered for the first time, or for the first time since its removal.
     AddressUp {
         cluster: Arc<str>,
         broker: Arc<str>,

@@ -4,10 +4,12 @@
 //! [`Registry`] applies one event at a time, and [`View`] is the current state, readable without the registry's lock.
 //!
 //! As in RocketMQ, a [`Broker`] here is a whole broker set, and a *broker name* is the set's name. Its *members* each
-//! have an address and a broker id.
+//! have an address and a broker id. A registration carries the *version* of the member's topic table, which changes
+//! whenever the table does.
 //!
-//! Invariants: every address of a broker is alive. Every broker has an address, every cluster has a broker, and every
-//! topic has a queue. Topics refer only to registered brokers, and only masters add topics.
+//! Invariants: every address of a broker is *alive*, that is, currently registered. Every broker has an address, every
+//! cluster has a broker, and every topic has a queue. Topics refer only to registered brokers, and only masters add
+//! topics.
 
 mod absent;
 mod broker;
@@ -43,13 +45,13 @@ pub struct Rules {
     pub max_topics: usize,
     /// Broker addresses.
     pub max_brokers: usize,
-    /// Filter servers of one broker.
+    /// Filter servers of one address.
     pub max_filter_servers: usize,
     /// Length of a name or address, bytes.
     pub max_name_len: usize,
-    /// A broker that is silent for this long is removed, ms.
+    /// An address that is silent for this long is removed, ms.
     pub inactive_ms: i64,
-    /// Whether a registration with a new version also removes the broker's topics that it omits.
+    /// Whether the topics missing from a registration with a new version are removed from that broker.
     pub mirror_deletions: bool,
 }
 
@@ -71,7 +73,7 @@ impl Default for Rules {
 pub struct Registry {
     view: Arc<View>,
     routes: Routes,
-    /// The registered addresses. An address is *alive* while it is in this map.
+    /// The addresses that are alive.
     live: HashMap<Arc<str>, LiveAddress>,
     filter_servers: HashMap<Arc<str>, Arc<[String]>>,
     /// For each connection, the addresses whose last registration came on it.
@@ -89,10 +91,10 @@ struct LiveAddress {
     ha_server_addr: Arc<str>,
     /// The broker id in this address's last registration. Another address may have taken that id since.
     id: i64,
+    /// The last slave whose broker id this address has taken, kept for `restore_displaced_slave`.
     displaced: Option<DisplacedSlave>,
 }
 
-/// The slave whose id another address has taken.
 #[derive(Debug, Clone)]
 struct DisplacedSlave {
     id: i64,

@@ -154,7 +154,7 @@ impl Model {
                     .iter()
                     .map(|topic| (topic.0, topic_config(topic)))
                     .collect();
-                // A registration with one topic is an incremental update, which only a registered broker may send.
+                // A registration with one topic is partial. Only a registered broker may send one.
                 let is_partial = topics.len() == 1;
                 let has_id = self
                     .brokers
@@ -197,7 +197,7 @@ impl Model {
                         }
                     }
                 }
-                // This incremental update does not directly follow the stored version, so an update may have been
+                // This partial registration does not directly follow the stored version, so an update may have been
                 // missed. Keep the stored version, so that the next full registration counts as a change.
                 if let Some(known_version) = known_version.filter(|_| is_partial)
                     && version.counter != known_version.counter + 1

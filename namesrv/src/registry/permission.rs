@@ -8,7 +8,7 @@ use super::{Change, Registry, TopicQueue};
 
 impl Registry {
     /// Clears the write bit of all queues of a broker name, and remembers which topics were writable. Returns the
-    /// number of topics with queues on that broker, writable or not, and the event that describes the change.
+    /// number of topics with queues on that broker, writable or not, and the `Change` to log.
     pub fn wipe_write_permission(&mut self, broker: &str) -> (usize, Vec<Change>) {
         for entry in &self.view.topics {
             let queue = entry.value().queue_of(broker);
@@ -35,7 +35,7 @@ impl Registry {
     }
 
     /// Replaces the permission of the broker's queues in each topic with `new_perm(topic, old_perm)`. `write` only
-    /// labels the returned event: `true` for restored, `false` for removed.
+    /// labels the returned `Change`: `true` for restored, `false` for removed.
     fn set_permissions(
         &mut self,
         broker: &str,

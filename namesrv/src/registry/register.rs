@@ -113,8 +113,8 @@ impl Registry {
         self.register_in_cluster(registration, false, now_ms)
     }
 
-    /// Like `register`. With `has_catalog`, a registration with a new version also removes the topics that it omits. In
-    /// a cluster with a catalog, brokers delete topics without any tool notifying the name servers.
+    /// Like `register`. With `has_catalog`, the topics missing from a registration with a new version are removed,
+    /// because in a cluster with a catalog no tool tells the name servers that a topic was deleted.
     pub(crate) fn register_in_cluster(
         &mut self,
         registration: &Registration<'_>,
@@ -210,9 +210,9 @@ impl Registry {
 
     /// Gives a slave its broker id back, if the newly elected master at `master_addr` has displaced it.
     ///
-    /// When another broker is elected, broker 0 needs a slave's id, so it registers under the new master's configured
-    /// id. The new master may not know of its election yet. It then registers once more under that id, and so displaces
-    /// broker 0.
+    /// Suppose that A is configured with id 0 and B with id 1, and B is elected. Routes reserve id 0 for the master, so
+    /// A registers with id 1. If B has not heard of its election yet, B registers with id 1 once more, and so displaces
+    /// A. When B then registers as master, id 1 is free for A again.
     pub(crate) fn restore_displaced_slave(&mut self, set: &str, master_addr: &str) {
         let master = self.live.get_mut(master_addr);
         let Some(slave) = master.and_then(|master| master.displaced.take()) else {

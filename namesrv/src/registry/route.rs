@@ -79,7 +79,6 @@ pub(super) type Queues = SmallVec<[TopicQueue; 4]>;
 #[derive(Debug)]
 pub struct Route {
     queues: Box<[TopicQueue]>,
-    /// The cached answers: in standard JSON, and in the dialect of RocketMQ's Java library.
     standard: ArcSwapOption<CachedBody>,
     fastjson: ArcSwapOption<CachedBody>,
 }

@@ -38,7 +38,7 @@ pub struct Directory {
 pub enum UnitList {
     /// 311: unit topics.
     Unit,
-    /// 312: topics with a unit subscription.
+    /// 312: topics with a *unit subscription*, that of a consumer in unit mode.
     HasUnitSub,
     /// 313: topics with a unit subscription that are not unit topics.
     HasUnitSubUnunit,

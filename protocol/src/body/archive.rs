@@ -2,7 +2,7 @@
 //!
 //! A *segment* is an archive object that holds messages of one topic. An *orphan* is an object that the broker does not
 //! use and that may be removed. Only one broker, the *owner*, may write to an archive; another broker *adopts* the
-//! archive to become its owner. Each broker keeps a *list* of the segments that it serves.
+//! archive to become its owner.
 
 use super::body;
 
@@ -31,7 +31,7 @@ body! {
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct TopicRetention: Standard {
-        /// The store time from which the archive serves the topic's messages, ms since 1970.
+        /// The store time at which the topic's readable messages in the archive begin, ms since 1970.
         archive_first_ms: Option<i64> = "archiveFirstMillis";
         /// The store time of the newest message in the archive, ms since 1970.
         archive_last_ms: Option<i64> = "archiveLastMillis";
@@ -96,12 +96,12 @@ body! {
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct ArchiveAdoption: Standard, large {
-        /// The number of segments that the former owner wrote beyond the end of the new owner's list. They are not
-        /// served.
+        /// The number of the former owner's segments that end at a later log offset than the last segment that the
+        /// broker now serves. They are not adopted.
         abandoned: i64 = "abandoned";
         /// The number of segments that the broker found in the archive, and now serves.
         added: i64 = "added";
-        /// The number of segments that were in the broker's own list, but are missing from the archive.
+        /// The number of segments that the broker used to serve, but that are missing from the archive.
         dropped: i64 = "dropped";
         /// The number of messages of the missing segments that could not be recovered.
         lost_messages: i64 = "lostMessages";
@@ -144,10 +144,9 @@ body! {
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct ArchiveRecovery: Standard {
-        /// The topic's current retention time, in hours.
+        /// The topic's current retention time, in hours. Messages older than this are not recovered.
         hours: i64 = "hours";
-        /// The retention time, in hours, that the topic needs for its remaining expired messages to be recovered too.
-        /// `None` if none remain.
+        /// The retention time, in hours, that would allow recovering the older messages too. `None` if there are none.
         hours_for_all: Option<i64> = "hoursForAll";
         /// The number of recovered messages.
         messages: i64 = "messages";

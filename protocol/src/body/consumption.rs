@@ -59,7 +59,7 @@ body! {
     pub struct ConsumeStatsList: Fastjson, large {
         /// Address of the broker.
         broker_addr: Option<String> = "brokerAddr";
-        /// Each item maps one group to its progress, with one entry per topic.
+        /// One map for each group: its name → its progress in each topic.
         consume_stats_list: Vec<BTreeMap<String, Vec<ConsumeStats>>> = "consumeStatsList";
         /// The total lag of all groups, in messages.
         total_diff: i64 = "totalDiff";

@@ -118,7 +118,7 @@ body! {
     pub struct AttachedFilter: Standard {
         /// The attachment.
         attachment: FilterAttachment = "attachment";
-        /// Whether a filter server of this broker has not compiled the module yet.
+        /// Whether any filter server of this broker has yet to compile the module.
         compiling: bool = "compiling";
         /// Messages that the filter dropped.
         dropped: i64 = "dropped";

@@ -104,10 +104,9 @@ body! {
     /// Answer to GET_WAITING_MESSAGES (31004).
     #[derive(Eq)]
     pub struct WaitingMessageList: Standard, large {
-        /// The `timer_offset` of the last message scanned, if more may follow. The next request continues after that
-        /// message.
+        /// The `timer_offset` of the message after which the next page begins. `None` on the last page.
         last_offset: Option<i64> = "lastOffset";
-        /// The due time of the last message scanned.
+        /// The due time of that message.
         last_timestamp: Option<i64> = "lastTimestamp";
         /// The messages, in order of delivery.
         messages: Vec<WaitingMessage> = "messages";

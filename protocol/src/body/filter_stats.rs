@@ -53,7 +53,7 @@ body! {
         broker_addr: String = "brokerAddr";
         /// That broker's name. `None` until the filter server has registered with the broker.
         broker_name: Option<String> = "brokerName";
-        /// The filters, by topic and group.
+        /// One entry for each filter in use.
         filters: Vec<FilterStats> = "filters";
         /// Total memory of all WebAssembly instances, in bytes.
         instance_memory: i64 = "instanceMemory";

@@ -1,4 +1,5 @@
-//! JSON bodies for receive mode (POP in RocketMQ 5.x).
+//! JSON bodies for receive mode (POP in RocketMQ 5.x). A *receipt handle* is the token that comes with a received
+//! message.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -14,8 +15,7 @@ body! {
         bits: String = "b";
         /// Consumer group.
         group: String = "c";
-        /// How long the messages stay hidden, in ms. Copied from the *receipt handles*, the tokens that come with
-        /// received messages.
+        /// How long the messages stay hidden, in ms. Copied from the receipt handles.
         invisible_time: i64 = "it";
         /// The delivery time in ms since 1970, copied from the receipt handles.
         pop_time: i64 = "pt";

@@ -1,9 +1,9 @@
 //! The body of `REGISTER_BROKER` (103), with which a broker announces its topics to a name server (`RegisterBrokerBody`
 //! of RocketMQ 4.9.8).
 //!
-//! The plain form is JSON. The compressed form is a zlib stream that contains a block with the data version, the number
-//! of topics, a block for each topic, and a block with the filter servers. A block is a big-endian 32-bit length and
-//! that many bytes.
+//! The plain form is JSON. The compressed form is a zlib stream with four parts: a block with the data version; the
+//! number of topics; a block for each topic; and a block with the filter servers. A block is a big-endian 32-bit length
+//! and that many bytes.
 
 use super::{
     BodyError, DataVersion, Flavour, TopicConfig, TopicConfigWrapper, TopicFilterType, body,
