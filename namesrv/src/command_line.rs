@@ -104,7 +104,7 @@ fn load_config(options: &program::Options) -> Result<Config<NamesrvConfig>, Stri
 async fn serve(config: Arc<Config<NamesrvConfig>>, logging: Logging) -> Result<(), String> {
     let shutdown = Shutdown::new();
     shutdown.on_signals().map_err(error_text)?;
-    // Keep this as long as the server runs, because a request may change the log level.
+    // Keep `logging` as long as the server runs, because a request may change the log level.
     let logging = Arc::new(logging);
     loop {
         let log_handle = logging.clone();

@@ -26,7 +26,7 @@ pub(crate) async fn leader(cx: &Context, controllers: Option<&str>) -> Result<St
     for server in &servers {
         match cx.admin.leading_name_server(server).await {
             // The leader's address is valid inside the cluster's network. From this machine, it may lead to a different
-            // cluster. So reject the address if the user has not given it, and the server at that address shares no
+            // cluster. So reject the address if it is not one of `servers` and the server at that address shares no
             // broker with `server`.
             Ok(Some(leader))
                 if !servers.contains(&leader)

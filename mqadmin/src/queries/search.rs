@@ -179,7 +179,7 @@ impl Search<'_> {
         Ok(matches)
     }
 
-    /// Runs the search, converting each match with `extract`. After each round, it calls
+    /// Runs the search, converting each match with `extract`. After each round of chunks, it calls
     /// `should_continue(examined, total)` with the number of messages examined so far, and the most that it will
     /// examine. If that returns false, the search stops with `Stop::Limit`.
     pub(crate) async fn run<T>(

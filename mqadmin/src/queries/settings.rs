@@ -38,8 +38,8 @@ pub(crate) fn of_topic(topic: &FullTopic) -> Settings {
     settings
 }
 
-/// A group's settings, in a form in which a missing value equals its default. RocketMQ's tools send default values
-/// explicitly, while this tool omits them.
+/// A group's settings, normalised so that a missing value and its default compare equal. RocketMQ's tools send default
+/// values explicitly, while this tool omits them.
 pub(crate) fn settings_of_group(group: &FullGroup) -> Settings {
     let mut group = group.clone();
     let extras = &mut group.extras;

@@ -70,7 +70,7 @@ impl WhereEvaluator {
         self.expression.mismatches(&self.mismatch_counter.borrow())
     }
 
-    /// A line for each kind of mismatch, and for each comparison that orders numbers or times as text.
+    /// A line for each kind of mismatch, and a warning if `<` or `>` compares a quoted number or time as text.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let text_orders = self.expression.text_order_warnings();
         self.mismatches()

@@ -38,7 +38,7 @@ pub(crate) enum Mode {
     /// `--times`.
     Endless(&'static str),
     Offline,
-    /// Contacts no server, but saves the account and the TLS settings.
+    /// Contacts no server, but stores the account and the TLS settings in a saved context.
     SavesCredentials,
 }
 

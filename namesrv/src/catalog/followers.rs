@@ -1,6 +1,6 @@
 //! Tracks how far each broker set has applied its cluster's catalog.
 //!
-//! A set reports its progress in every poll. The reports are kept only in the leader's memory.
+//! A set reports its progress in every poll of the catalog. The reports are kept only in the leader's memory.
 
 use std::collections::BTreeMap;
 

@@ -120,8 +120,8 @@ impl Catalogs {
     }
 
     /// Returns the value to store when a tool asks to replace `old` with `requested`. Inactive sets are left out, and
-    /// `old` is kept if `requested` only reorders it. The reason is that RocketMQ's `updateTopic -c -o true` lists
-    /// every set of the cluster, in arbitrary order.
+    /// `old` is kept if `requested` only reorders it. Both rules are needed because RocketMQ's `updateTopic -c -o true`
+    /// lists every set of the cluster, in arbitrary order.
     pub(crate) fn corrected_order(
         &self,
         topic: &str,

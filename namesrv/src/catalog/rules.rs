@@ -8,13 +8,13 @@ use minimq_protocol::internal::catalog::map::{
 
 use super::state::{Catalog, CatalogCommand, Catalogs, Change, Stored, Writes};
 
-/// The number is limited because some answers list every cluster with a catalog in one header field.
+/// The number of catalogs is limited because some answers list every cluster with a catalog in one header field.
 pub(super) const MAX_CATALOGS: usize = 64;
 const MAX_NAME_BYTES: usize = 255;
 /// The highest revision at which a new catalog may start, so that later revisions cannot overflow.
 const MAX_FIRST_REVISION: i64 = 1 << 48;
-/// Size limit for all catalogs together after an ordinary change. Only deletions, urgent changes and drafts may use the
-/// reserve above it.
+/// Size limit for all catalogs together after an ordinary change. Only deletions, drafts and urgent changes, such as
+/// revoking a right, may use the reserve above it.
 const USUAL_LIMIT: usize = MAX_CATALOG_BYTES - RESERVED_BYTES;
 /// Size limit for a draft. It includes half of the reserve, because a draft may rebuild a catalog that had grown into
 /// the reserve. The other half stays free for deletions and urgent changes.
@@ -138,7 +138,8 @@ pub(super) fn check_staging(
     })
 }
 
-/// The change for one staging step. `None` if the step is a retry of one that is already done.
+/// The change for one step of uploading a draft: begin, add or publish. `None` if the step is a retry of one that is
+/// already done.
 fn staged_change(
     catalogs: &Catalogs,
     cluster: &str,

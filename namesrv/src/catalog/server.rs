@@ -41,7 +41,7 @@ pub(crate) trait CommandLog {
     /// Succeeds if this name server leads, and has applied every command written before the call.
     async fn catch_up(&self) -> Result<(), Refusal>;
 
-    /// Succeeds if every name server that receives the log supports catalogs.
+    /// Succeeds if every name server that receives the log supports catalogs and, if needed, has access control.
     async fn check_members(&self, needs_access_control: bool) -> Result<(), Refusal>;
 
     /// Returns when the command is applied.

@@ -22,7 +22,8 @@ pub(crate) struct Catalogs {
     /// Counts the commands that were applied.
     pub(crate) sequence: u64,
     by_cluster: BTreeMap<String, Arc<Catalog>>,
-    /// All clusters share one draft, so that abandoned drafts do not accumulate.
+    /// A new catalog that is still being uploaded. Only one is kept, whatever its cluster, so that abandoned drafts do
+    /// not accumulate.
     draft: Option<Draft>,
     /// Whether the name servers must authenticate requests for catalogs, which may hold passwords. The first command
     /// with `needs_access_control` sets this flag. It is never reset, because a name server cannot tell whether any
@@ -61,7 +62,7 @@ pub(super) struct Stored {
 }
 
 impl Stored {
-    /// A substring search avoids decoding every entry.
+    /// Looks for the field `order` without decoding the value, so false positives are possible.
     fn may_have_order(&self) -> bool {
         self.value.contains("\"order\"")
     }

@@ -118,8 +118,8 @@ impl Consensus {
         let success = Command::response_to(request, response::SUCCESS);
         match request.code {
             request::REPORT_MEMBER => {
-                let has_foreign_state = self.has_foreign_state(&request.header()?).await;
-                self.handle_heartbeat(request, connection, has_foreign_state, success)
+                let is_master_ahead = self.is_master_ahead(&request.header()?).await;
+                self.handle_heartbeat(request, connection, is_master_ahead, success)
             }
             request::AGREE => Ok(success.with_body(self.handle_peer_request(request).await?)),
             request::ELECT_MASTER => self.handle_elect_request(request).await.map(|()| success),
@@ -158,10 +158,10 @@ impl Consensus {
         self.brokers.lock().can_fail_over(set)
     }
 
-    /// Whether the sender is a master whose in-sync set has a higher version than this group has committed. That can
-    /// happen after name servers were restored from older disks. The master would ignore this group's lower versions,
-    /// so it is told to hand over.
-    async fn has_foreign_state(&self, heartbeat: &ReportMemberRequest<'_>) -> bool {
+    /// Whether the sender is a master that knows a later version of the in-sync set than this Raft group has committed.
+    /// That can happen after name servers were restored from older disks. Such a master would ignore the group's
+    /// changes as outdated, so it is told to hand over.
+    async fn is_master_ahead(&self, heartbeat: &ReportMemberRequest<'_>) -> bool {
         let is_ahead = || {
             self.state_machine.read(|sets| {
                 sets.get(heartbeat.broker_name).is_some_and(|set| {
@@ -179,7 +179,7 @@ impl Consensus {
         &self,
         request: &Command,
         connection: u64,
-        has_foreign_state: bool,
+        is_master_ahead: bool,
         success: Command,
     ) -> Result<Command, Refusal> {
         let heartbeat: ReportMemberRequest<'_> = request.header()?;
@@ -189,10 +189,9 @@ impl Consensus {
         let set = set.unwrap_or_default();
         let committed_member = set.members.get(&heartbeat.broker_id);
         let committed_store = committed_member.map(|member| member.store.as_str());
-        // This group does not know the broker, yet the broker has taken part in elections, possibly those of another
-        // Raft group. Two groups must not both elect masters. So the broker gets no role (an empty answer) until this
-        // group has formed. Once it has formed, the broker is refused if this group has at most half of all name
-        // servers.
+        // An unknown broker that has already seen elections may belong to another Raft group, and two groups must not
+        // both elect masters. So the broker gets no role until this group has formed, and is refused unless this group
+        // includes a majority of the configured name servers.
         if committed_store != Some(heartbeat.store_id) && self.may_be_of_other_group(&heartbeat) {
             if self.voter_count() == 0 {
                 return Ok(success.with_header(&ReportMemberResponse::default()));
@@ -206,8 +205,9 @@ impl Consensus {
                 );
             }
         }
-        // `Twice` means that a broker with the same `brokerId` but another store still counts as alive. If the sender
-        // seems to have replaced that broker, it is not refused. It merely gets no role until the old broker times out.
+        // `Twice` means that a broker with the same `brokerId` but another store id (the identity of its data on
+        // disk) still counts as alive. If the sender seems to have replaced that broker, it is not refused. It merely
+        // gets no role until the old broker times out.
         let mut brokers = self.brokers.lock();
         match brokers.hear(&heartbeat, committed_store, self.now_ms()) {
             Err(Refused::Twice { .. }) if brokers.record_duplicate(&heartbeat) => {
@@ -242,8 +242,8 @@ impl Consensus {
                 heartbeat.broker_addr
             );
         }
-        // A broker gets an empty `BrokerSet`, and so no role, if its store id differs from the committed one, or if its
-        // store has lost the record of its own election.
+        // A broker gets an empty `BrokerSet`, and so no role, if its store id differs from the committed one, or if it
+        // is a master whose disk was rolled back to before its election.
         let set = if may_take_role {
             set
         } else {
@@ -261,7 +261,7 @@ impl Consensus {
         } else {
             success
         };
-        let step_down = is_step_down_requested || hands_over || has_foreign_state;
+        let step_down = is_step_down_requested || hands_over || is_master_ahead;
         Ok(success.with_header(&roles_answer(&set, step_down)))
     }
 
@@ -306,8 +306,8 @@ impl Consensus {
         if header.step == step::HELLO {
             return json(&self.hello());
         }
-        // Every message except `HELLO` names the store id of its recipient. Refuse one that is meant for another Raft
-        // log.
+        // Every message except `HELLO` names the store id of the recipient's Raft log. Refuse one that is meant for
+        // another log.
         if header.store != Some(self.identity.store.as_str()) {
             return refuse(format!(
                 "{id} has lost its store, or belongs to another group"
@@ -323,8 +323,8 @@ impl Consensus {
         match header.step {
             step::APPEND => {
                 let rpc = serde_json::from_slice(&request.body)?;
-                // The leader sends the last log index that this member has acknowledged to it. If the member's log is
-                // shorter now, as after a restore, the member must rejoin under a new Raft id.
+                // The leader sends the last log index that this name server has acknowledged to it. If the local log is
+                // shorter now, as after a restore, this name server must rejoin under a new Raft id.
                 let acknowledged_index = request
                     .ext
                     .get(CONFIRMED_FIELD)

@@ -20,14 +20,14 @@ use super::peers::ServerId;
 use super::{Consensus, Types};
 
 const TICK: Duration = Duration::from_millis(100);
-const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
+const TIMEOUT_WITH_LEADER: Duration = Duration::from_secs(3);
 /// A leader that has been silent for this long is probed, with a request that needs no disk I/O. Its heartbeats
 /// normally come every 750 ms.
 const PROBE_AFTER: Duration = Duration::from_secs(1);
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The followers probe one after another, this far apart, so that one wins the election before the next starts.
 const STAGGER: Duration = Duration::from_millis(300);
-const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
+const TIMEOUT_WITHOUT_LEADER: Duration = Duration::from_secs(1);
 /// Before its first heartbeat, a winner needs three fsyncs: for its own vote, for the record that it has won, and for
 /// its first log entry. The fourth is a margin.
 const FSYNCS_PER_ELECTION: u32 = 4;
@@ -56,8 +56,8 @@ impl Consensus {
                 is_early_attempt = self.is_leader_gone(raft).await;
             }
             let started = Instant::now();
-            // An early attempt, made before the timer has expired, goes ahead only with a majority of advance votes.
-            // Otherwise a partitioned follower would depose a healthy leader.
+            // An attempt is early if `is_leader_gone` triggers it before the timer expires. It then goes ahead only
+            // with a majority of advance votes. Otherwise a partitioned follower would depose a healthy leader.
             let should_elect = if is_early_attempt {
                 timeout(
                     PROBE_TIMEOUT + self.fsync_allowance(),
@@ -102,9 +102,9 @@ impl Consensus {
         if silence() <= max_silence || !self.brokers.lock().any_uses_quick_failover() {
             return false;
         }
-        // If the leader is silent and a master needs replacing too, treat the leader as gone without a probe. The
-        // leader and the master may share a hung disk. The leader would then still answer the probe, but could not
-        // commit the election of a new master.
+        // If the leader is silent while a master needs replacing, treat the leader as gone without a probe. The leader
+        // and the master may share a hung disk. The leader would then still answer the probe, but could not commit the
+        // election of a new master.
         if silence() > max_silence + self.fsync_allowance() && self.is_master_election_due() {
             return true;
         }
@@ -141,8 +141,8 @@ impl Consensus {
             self.reset_election_timer();
         }
         let base_timeout = match metrics.current_leader {
-            Some(_) => LEADER_TIMEOUT,
-            None => ELECTION_TIMEOUT,
+            Some(_) => TIMEOUT_WITH_LEADER,
+            None => TIMEOUT_WITHOUT_LEADER,
         };
         self.election_timer_start.lock().elapsed() > base_timeout + jitter + self.fsync_allowance()
     }

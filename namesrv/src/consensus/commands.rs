@@ -17,8 +17,8 @@ const HANDOVER_TIMEOUT_MS: i64 = 10_000;
 
 impl Brokers {
     /// Returns the commands that the Raft leader should propose now, given the committed state `sets` and the latest
-    /// heartbeats. Each call returns only one kind of command for a set. New or changed members come first, then a
-    /// proposed in-sync set, then a new master.
+    /// heartbeats. For each set, it returns only the first of these that is due: new or changed members, a proposed
+    /// in-sync set, or a new master.
     ///
     /// `listening_since` is when this name server began to receive heartbeats. With `unclean`, a broker outside the
     /// in-sync set may be elected if no other can.
@@ -121,8 +121,8 @@ impl Brokers {
     }
 
     /// Decides whether the set gets a new master, and which. The regular election, in `decide`, waits for timeouts. An
-    /// early election is possible in two cases: the master is already suspected or unhealthy, or all members of a new
-    /// set have reported. No early election is held if an administrator has named a master, because only `decide`
+    /// early election is possible in two cases: the master is unhealthy or suspected to be down, or all members of a
+    /// new set have reported. No early election is held if an administrator has named a master, because only `decide`
     /// honours that choice.
     fn decide_master(
         &self,
@@ -145,7 +145,7 @@ impl Brokers {
         early.unwrap_or_else(|| decide(set, heartbeats, times, (requested, unclean)))
     }
 
-    /// Holds a set's first election as soon as all expected members have reported. Without this shortcut, the first
+    /// Holds a set's first election as soon as all `set_size` members have reported. Without this shortcut, the first
     /// election waits for a timeout, in case a member with a longer log appears.
     fn elect_first_master_if_all_present(
         &self,
@@ -349,7 +349,7 @@ fn log_new_reason(
 
 /// The next epoch: greater than any that a broker of the set has seen.
 ///
-/// The number also tells the members whether they may discard confirmed messages that the new master lacks. Epochs are
+/// The epoch also tells the members whether they may discard confirmed messages that the new master lacks. Epochs are
 /// divided into *generations* of equal size, and discarding is permitted only after a jump to a later generation. With
 /// `accepts_loss`, the result is therefore the first epoch of the next generation.
 fn next_epoch(set: &BrokerSet, heartbeats: &BTreeMap<i64, &Heartbeat>, accepts_loss: bool) -> i64 {
@@ -363,9 +363,9 @@ fn next_epoch(set: &BrokerSet, heartbeats: &BTreeMap<i64, &Heartbeat>, accepts_l
 }
 
 impl Broker {
-    /// The change that adds or updates this broker as a member, if needed. If the set has a member with the same id but
-    /// another store, this broker replaces that member only if `is_warmed_up`. By then the old member has had time to
-    /// send a heartbeat, if it is still running.
+    /// The change that adds or updates this broker as a member, if needed. If the set has a member with the same
+    /// `brokerId` but another store id, this broker replaces that member only if `is_warmed_up`. By then the old member
+    /// has had time to send a heartbeat, if it is still running.
     fn membership_change(&self, id: i64, set: &BrokerSet, is_warmed_up: bool) -> Option<Change> {
         let known = set.members.get(&id);
         if known == Some(&self.member)
@@ -378,9 +378,10 @@ impl Broker {
     }
 
     /// The change to the in-sync set that this broker proposes. The broker must be the current master, and its proposal
-    /// must be based on the current version. Non-members are dropped from the proposal. Even if that leaves the in-sync
-    /// set as it is, the change is made, because the master proposes only once for each version, and waits for the
-    /// version to advance.
+    /// must be based on the current version.
+    ///
+    /// Non-members are dropped from the proposal. If they were its only difference from the committed in-sync set, a
+    /// change is still returned, because the master cannot propose again until the version advances.
     fn in_sync_change(&self, id: i64, set: &BrokerSet) -> Option<Change> {
         let (version, proposed) = self.proposal.as_ref()?;
         let member = set.members.get(&id);

@@ -8,7 +8,8 @@
 //! 3. If all in-sync brokers are alive but none is intact, the broker with the most complete log.
 //! 4. With `enableElectUncleanMaster`, the broker with the most complete log in any case.
 //!
-//! Cases 3 and 4 are unclean elections.
+//! An intact log still has every message that its broker has acknowledged. Cases 3 and 4 are unclean elections: they
+//! may lose such messages. The most complete log is the one with the highest `(log_epoch, log_end)`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,6 +23,7 @@ pub(crate) const HEARTBEAT_TIMEOUT_MS: i64 = 5_000;
 pub(super) struct Heartbeat {
     /// Time of arrival, on this name server's clock.
     pub(super) at_ms: i64,
+    /// The broker's store id.
     pub(super) store: String,
     /// The epoch in which the broker is master or slave; 0 after a start, until it has a role.
     pub(super) epoch: i64,
@@ -31,7 +33,9 @@ pub(super) struct Heartbeat {
     pub(super) log_epoch: i64,
     pub(super) log_end: i64,
     pub(super) intact: bool,
+    /// Whether the broker says that it may become master.
     pub(super) electable: bool,
+    /// Whether the broker is stopping, or declines to be master for now.
     pub(super) leaving: bool,
     pub(super) last_write_failure_ms: Option<i64>,
 }
@@ -123,10 +127,9 @@ pub(super) fn decide(
             Decision::Wait
         };
     }
-    // Keep a master that is alive and reports the current epoch (`is_current`). Replace a master at once if it gives
-    // up. Otherwise wait until a full timeout has passed since the election, because a new master needs time to assume
-    // its role. A live master that has not assumed it by then is `failed`: its disk may be failing, so it is re-elected
-    // only as a last resort.
+    // Keep a master that is alive and reports the current epoch. Replace one at once if it is leaving or has lost its
+    // role. Otherwise wait until a full timeout has passed since the election, because a new master needs time to
+    // assume its role.
     let mut failed = None;
     if let Some(master) = set.master {
         let is_current = alive
@@ -139,6 +142,7 @@ pub(super) fn decide(
         if is_current || !(gives_up || has_timed_out) {
             return Decision::Wait;
         }
+        // A live master that has not assumed its role may have a failing disk. It is re-elected only as a last resort.
         failed = (!gives_up && alive.contains_key(&master)).then_some(master);
     } else if !is_warmed_up {
         return Decision::Wait;
