@@ -32,9 +32,9 @@ header! {
     pub struct AclRequest<'a> {
         /// `User:NAME`. A subject in the body overrides it.
         subject: Option<&'a str> = b"subject",
-        /// For a deletion: the policy type of the entry.
+        /// For a deletion: the policy type of the ACL entry.
         policy_type: Option<&'a str> = b"policyType",
-        /// For a deletion: the resource of the entry.
+        /// For a deletion: the resource of the ACL entry.
         resource: Option<&'a str> = b"resource",
     }
 
@@ -60,7 +60,7 @@ header! {
         source_ip: Option<&'a str> = b"sourceIp",
     }
 
-    /// Request `FORWARD_USER_CHANGE` (31051): a slave forwards a client's change to its master. The body is the
+    /// Request `FORWARD_USER_CHANGE` (31051): a slave forwards a change of a user or ACL to its master. The body is the
     /// client's frame. The optional fields are for the master's audit log.
     #[non_exhaustive]
     pub struct ForwardUserChangeRequest<'a> {

@@ -1,5 +1,5 @@
-//! Protocol fields for deduplicating sends, shared by brokers, proxies and clients. A topic with a deduplication window
-//! stores a message only once if it is sent again within that time.
+//! Protocol fields for deduplicating sends, shared by brokers, proxies and clients. If a message is sent again within
+//! its topic's deduplication window, the repeat is not stored.
 
 use std::fmt;
 

@@ -37,16 +37,17 @@ pub const CLIENT_GATEWAY_FIELD: &str = "clientGateway";
 
 /// In a broker's registration, and in its answer to a filter server's registration: the broker admits any client.
 ///
-/// A name server or filter server without access control may be relying on a firewall, which a gateway bypasses. So
-/// such a server accepts a gateway's clients only if this field shows that the broker has no access control either.
+/// A server without access control may be relying on a firewall, which a gateway bypasses. So it accepts a gateway's
+/// clients only if it has received this field: a filter server from its broker, a name server from every broker set.
 pub const OPEN_ACCESS_FIELD: &str = "admitsAnybody";
 
-/// The configuration key for the address that a broker set advertises, and the registration field that carries it.
+/// The configuration key and registration field for a broker set's *advertised* address, at which classic clients reach
+/// the set's gateways.
 pub const ACCESS_ADDRESS: &str = "remotingAccessAddr";
 
-/// Checks that `set` advertises an address of its own, and returns an error message if not. The reason: classic clients
-/// that connect through the gateways of the set `other` get no route for a topic with queues at `set`, unless `set` has
-/// its own address. If `other` advertises no address, it has no such clients, and there is no conflict.
+/// Returns an error message if the broker set `other` advertises an address, and `set` advertises none or the same one.
+/// Classic clients that connect through the gateways of `other` would then get no route for a topic with queues at
+/// `set`.
 pub fn address_conflict(
     set: &str,
     address: Option<&str>,
@@ -125,7 +126,7 @@ body! {
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct SetTopology: Standard {
-        /// The address at which RocketMQ's clients reach the set's gateways.
+        /// The set's advertised address (`ACCESS_ADDRESS`).
         advertised: Option<String> = "advertised";
         cluster: Option<String> = "cluster";
         /// The filter servers, by the address of their broker.

@@ -23,6 +23,7 @@ body! {
         end_ms: i64 = "endMillis", default i64::MAX;
         /// A message key, or the message id that the producer assigned.
         key: String = "key";
+        /// The maximum number of messages to return.
         max: i32 = "max";
     }
 }

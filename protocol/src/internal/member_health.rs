@@ -16,17 +16,16 @@ pub const HUNG_AFTER_MS: i64 = 3_000;
 
 body! {
     /// The durations of the commit log's most recent fsyncs. Median and minimum cover the last few seconds that had
-    /// fsyncs. `wait_us` and `recurring_wait_us` cover half a minute.
+    /// fsyncs. The two *waits* cover half a minute, and say how long fsyncs hold up sends.
     #[derive(Copy, Eq)]
     #[non_exhaustive]
     pub struct SyncTimes: Standard {
         median_us: i64 = "medianMicros";
         min_us: i64 = "minMicros";
-        /// Like `wait_us` below, but without isolated stalls, µs. It falls as soon as the disk recovers.
+        /// The wait without the worst few stalls, which may be accidents. It falls as soon as the disk recovers.
         recurring_wait_us: i64 = "recurringWaitMicros";
-        /// How long fsyncs hold up sends, µs: the average, over all moments, of the duration of the fsync running at
-        /// that moment (0 if none is). A long fsync thus counts for more than a short one, as it holds up more sends.
-        /// Earlier releases send `None`.
+        /// The wait with all fsyncs: the sum of their squared durations, divided by the elapsed time. The durations are
+        /// squared because a longer fsync holds up more sends, and each for longer. Earlier releases send `None`.
         wait_us: Option<i64> = "waitMicros";
     }
 }
@@ -49,8 +48,8 @@ impl SyncTimes {
         }
     }
 
-    /// Sets `min_us` and `recurring_wait_us` to 0 if they are within `limit_us`. The name servers judge by these two
-    /// whether a disk is slow.
+    /// Keeps a disk whose times are within `limit_us` from counting as slow. The name servers judge by `min_us` and
+    /// `recurring_wait_us`, so each becomes 0 unless it exceeds the limit.
     #[must_use]
     pub fn tolerating(self, limit_us: i64) -> Self {
         let if_beyond = |us| if us > limit_us { us } else { 0 };
@@ -69,7 +68,7 @@ body! {
     #[non_exhaustive]
     pub struct HealthSample: Standard {
         /// Whether the member is a master that is cut off from its slaves: it needs a slave in order to acknowledge
-        /// sends, but none has recently confirmed it as master.
+        /// sends, but none has answered it recently.
         is_isolated: bool = "isolated";
         /// The member's `minInSyncReplicas`: with fewer members in sync, it acknowledges nothing as master.
         min_in_sync: i64 = "minInSync";

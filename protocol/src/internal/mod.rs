@@ -54,8 +54,8 @@ pub const UNCONFIRMED_FIELD: &str = "unconfirmed";
 /// metric.
 pub const BACKED_UP_FIELD: &str = "backedUp";
 
-/// In a receive (POP) request: the end offset of each queue at the time when the consumer started, comma-separated in
-/// the order of the queue ids. A new group that consumes only new messages starts at these offsets.
+/// In a receive (POP) request: the maximum offset of each queue at the time when the consumer started, comma-separated
+/// in the order of the queue ids. A new group that consumes only new messages starts at these offsets.
 pub const QUEUE_ENDS_FIELD: &str = "queueEnds";
 
 /// The prefix of the keys `lostMessages.TOPIC@GROUP`, which count the messages that were removed before the group

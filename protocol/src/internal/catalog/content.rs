@@ -9,8 +9,7 @@ use super::map::{
 };
 use super::setting::{Kind, Setting};
 
-/// A *precondition* requires that an entry, which a change leaves as it is, still has the known revision. If the change
-/// is split into several proposals, each repeats all preconditions, provided that they fit in this many bytes.
+/// Preconditions (see `Edits`) are repeated in each proposal of a change only if they fit in this many bytes.
 const MAX_REPEATED_CONDITION_BYTES: usize = MAX_COMMAND_BYTES / 4;
 
 /// All entries of one version of a catalog.
@@ -62,15 +61,16 @@ impl Content {
     /// Builds the proposals for `edits`: none if they change nothing, and more than one only if they exceed the size
     /// limit.
     ///
-    /// Normally each proposal repeats all preconditions. If they would take more than a quarter of its size limit, they
-    /// are spread over the proposals like the other edits. They are also left out of a proposal if one large entry
-    /// leaves no room for them.
+    /// Normally each proposal repeats all preconditions, unless one large entry leaves no room for them. If the
+    /// preconditions exceed `MAX_REPEATED_CONDITION_BYTES`, they are instead spread over the proposals like the other
+    /// edits.
     pub fn proposals(&self, edits: Edits) -> Vec<Proposal> {
         let is_unchanged = |key: &String, value: &Option<Opaque>| {
             self.entries.get(key).map(|entry| &entry.value) == value.as_ref()
         };
         let revision_of =
             |key: &String| self.entries.get(key).map_or(ABSENT, |entry| entry.revision);
+        // This proposal is never sent. It only holds and measures the preconditions to repeat.
         let mut repeated = Proposal::default();
         let conditions = edits
             .values
@@ -146,8 +146,8 @@ impl Entry {
     }
 }
 
-/// Changes to a [`Content`]. An edit that changes nothing becomes a precondition: that entry must not change
-/// concurrently.
+/// Changes to a [`Content`]. An edit that changes nothing becomes a *precondition*: its entry must still have the
+/// revision that it has in the `Content`.
 #[derive(Clone, Debug, Default)]
 pub struct Edits {
     /// The new values by key. `None` removes an entry.

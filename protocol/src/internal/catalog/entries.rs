@@ -9,6 +9,7 @@ use crate::json::{self, BodyError, Flavour, FromValue, ToJson, Value, Writer};
 
 use super::setting::{RawFields, setting};
 
+/// Beyond this number, the oldest tombstones are dropped.
 pub const MAX_TOMBSTONES: usize = 5_000;
 
 wire_enum! {
@@ -187,11 +188,11 @@ setting! {
     /// A topic. A retry or dead-letter topic has only attributes, because each set creates it on first use.
     pub struct TopicEntry: Topic {
         attributes: Attributes = "attributes";
-        /// The sets that have deleted only their own copy of the topic since this entry was last changed. Unlike a
-        /// cluster-wide deletion, such a deletion leaves no tombstone.
+        /// The sets at which the topic was deleted while other sets still have it, so that `mqadmin` can report an
+        /// incomplete deletion. An update of the topic clears the list.
         deleted_at: BTreeSet<String> = "deletedAt";
-        /// The sets that were removed from the topic; they keep their messages. Normally a set that finds the topic in
-        /// its own tables adds itself to `sets`. This list keeps a removed set from doing so.
+        /// The sets that have left the topic, but keep its messages. A set that has the topic normally adds itself to
+        /// `sets` if it is missing there. A set in this list does not.
         left: BTreeSet<String> = "left";
         /// Whether `topicFilterType` is `MULTI_TAG`.
         multi_tag: bool = "multiTag";
@@ -234,7 +235,7 @@ impl TopicEntry {
 }
 
 setting! {
-    /// A tombstone: the topic was deleted at all sets. The entry's revision says when.
+    /// A tombstone: the topic was deleted at all sets. The entry's revision orders the deletion among other changes.
     pub struct Mark: Mark {
         /// When the topic was deleted, in ms since 1970.
         at_ms: i64 = "at";
@@ -253,7 +254,8 @@ setting! {
 /// How a group's RocketMQ consumers get the messages of a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ConsumeMode {
-    /// `Some(n)`: in receive (POP) mode, sharing queues with `n` other consumers. `None`: by pulling.
+    /// `Some(n)` is receive (POP) mode, in which a member also reads the queues of the next `n` members, or all queues
+    /// if `n` is 0. `None` is pull mode.
     pub share: Option<i32>,
 }
 

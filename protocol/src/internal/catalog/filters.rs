@@ -47,7 +47,7 @@ setting! {
     /// Attaches a filter version to a consumer group and topic.
     pub struct AttachmentEntry: Attachment {
         filter: String = "filter";
-        /// SHA-256 of its module.
+        /// SHA-256 of the filter's module.
         hash: String = "hash";
         /// What to do with a message on which the filter fails: one of [`FilterAttachment::ON_ERROR`].
         on_error: String = "onError";

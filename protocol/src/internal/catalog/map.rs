@@ -21,7 +21,7 @@ use crate::code::response;
 use crate::header::header;
 use crate::json::{BodyError, FromValue, ToJson, Value, Writer};
 
-/// Maximum size of all catalogs together, as counted by [`entry_bytes`].
+/// Maximum size of the catalogs of all clusters together, as counted by [`entry_bytes`].
 pub const MAX_CATALOG_BYTES: usize = 4 << 20;
 /// The part of `MAX_CATALOG_BYTES` that only deletions and [urgent](Proposal::is_urgent) changes may use.
 pub const RESERVED_BYTES: usize = 256 << 10;
@@ -221,6 +221,7 @@ body! {
     pub struct Proposal: Standard {
         /// The revisions that these keys must still have, or [`ABSENT`]. Every key in `remove` and `set` needs one.
         expect: BTreeMap<String, i64> = "expect";
+        /// The id of the catalog.
         id: String = "id";
         /// The revision that the whole catalog must still have, for a change that would be wrong if someone had added
         /// an entry meanwhile.

@@ -1,7 +1,7 @@
 //! Request and answer bodies for membership in the catalog.
 //!
-//! A broker set joins in three steps: `mqadmin` reads its settings (`SetSettings`), merges them into the catalog, and
-//! sends `Join` to the set.
+//! A broker set joins in three steps: `mqadmin` reads the set's settings (`SetSettings`), merges them into the catalog,
+//! and sends `Join` to the set.
 
 use std::collections::BTreeMap;
 

@@ -134,7 +134,7 @@ pub(super) fn children(json: &str) -> impl Iterator<Item = Child<'_>> {
     })
 }
 
-/// Validates `body` and extracts the values of `paths`, which must not be empty.
+/// Validates `body` and extracts the values at `paths`. There must be at least one path.
 pub(super) fn read_document<'b>(
     body: &'b [u8],
     paths: &Paths,

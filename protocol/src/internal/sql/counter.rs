@@ -2,8 +2,10 @@
 //! is a property or body field that no message has: its name may be misspelt.
 //!
 //! For each message, the evaluator calls `start_message`, then `record` and `record_field` as it meets values, and then
-//! `finish_message`. `report` returns the likely mistakes so far, and `never_found` returns the missing names that may
-//! be misspelt or just rare.
+//! `finish_message`.
+//!
+//! `report` returns the likely mistakes: mismatches, and missing properties that the expression requires. `never_found`
+//! returns the missing body fields and optional properties, which may just be rare.
 
 use super::find::{PropertyLookup, PropertyNames};
 use super::mismatch::{Expected, Mismatch, Subject};
@@ -46,8 +48,8 @@ impl MismatchCounter {
         self.is_property_found.resize(names.iter().count(), false);
     }
 
-    /// Records a mismatch of the current message. It counts once for each path and type, however many comparisons run
-    /// into it.
+    /// Records a mismatch of the current message. It counts once for each subject and found type, however many
+    /// comparisons run into it.
     pub(super) fn record(&mut self, mismatch: Mismatch) {
         let is_same = |known: &Mismatch| {
             known.subject == mismatch.subject && known.found.name() == mismatch.found.name()

@@ -70,8 +70,8 @@ pub(super) fn evaluate<'p>(
     })
 }
 
-/// Evaluates CONTAINS, STARTSWITH or ENDSWITH. Returns `None` if the needle is empty or the operand is not text. In
-/// RocketMQ 5.x the operator and its negation are then both false, not unknown.
+/// Evaluates CONTAINS, STARTSWITH or ENDSWITH. Returns `None` if the needle is empty or the operand is not text. As in
+/// RocketMQ 5.x, the operator and its negation are then both false, not unknown.
 fn search<'p>(
     within: &Expression,
     needle: &str,

@@ -1,8 +1,8 @@
 //! Evaluates a where expression against one message. Also records mismatches, so that tools can point out mistakes in
 //! the expression.
 //!
-//! A path is stored as a chain of nodes, one for each member name, index or `[*]`. Its *route* lists the nodes from its
-//! first `[*]` to its end.
+//! Each prefix of a path has a node in `Paths`. A path's *route* lists these nodes from the first `[*]` on. The route
+//! of `$.items[*].price` is `$.items[*]` and then `$.items[*].price`.
 
 use std::cell::{Cell, OnceCell, RefCell};
 
@@ -59,8 +59,12 @@ impl Evaluation<'_, '_> {
             Expression::Not(inner) => self.truth(inner).map(|value| !value),
             Expression::And(parts) => chain(parts.iter().map(|part| self.truth(part)), false),
             Expression::Or(parts) => chain(parts.iter().map(|part| self.truth(part)), true),
-            Expression::IsNull(inner) => self.test(inner, |inner| Some(inner.value.is_null())),
-            Expression::IsNotNull(inner) => self.test(inner, |inner| Some(!inner.value.is_null())),
+            Expression::IsNull(inner) => {
+                self.test_operand(inner, |inner| Some(inner.value.is_null()))
+            }
+            Expression::IsNotNull(inner) => {
+                self.test_operand(inner, |inner| Some(!inner.value.is_null()))
+            }
             Expression::Equal(left, right) => {
                 self.test_pair(left, right, |left, right| self.equals_any(left, [right]))
             }
@@ -88,7 +92,7 @@ impl Evaluation<'_, '_> {
                 needle,
                 kind,
                 negated,
-            } => self.test(within, |within| {
+            } => self.test_operand(within, |within| {
                 let text = self.searched_text(within);
                 Some(text.is_some_and(|text| kind.matches(needle, text) != *negated))
             }),
@@ -96,7 +100,7 @@ impl Evaluation<'_, '_> {
                 operand,
                 pattern,
                 negated,
-            } => self.test(operand, |operand| {
+            } => self.test_operand(operand, |operand| {
                 Some(pattern.matches(self.charge_scan(self.searched_text(operand)?)?) != *negated)
             }),
             // NULL is unknown. The other variants cannot occur here, because the parser does not accept them as
@@ -114,7 +118,7 @@ impl Evaluation<'_, '_> {
 
     /// Applies `test` to the value of `expression`. With `[*]`, the result says whether the test is true for any
     /// element, and is never unknown.
-    fn test(&self, expression: &Expression, test: impl Fn(Operand<'_>) -> Truth) -> Truth {
+    fn test_operand(&self, expression: &Expression, test: impl Fn(Operand<'_>) -> Truth) -> Truth {
         if !expression.has_wildcard() {
             return test(self.operand(expression));
         }
@@ -132,10 +136,10 @@ impl Evaluation<'_, '_> {
     ) -> Truth {
         if left.has_wildcard() {
             let right = self.operand(right);
-            self.test(left, |left| test(left, right))
+            self.test_operand(left, |left| test(left, right))
         } else {
             let left = self.operand(left);
-            self.test(right, |right| test(left, right))
+            self.test_operand(right, |right| test(left, right))
         }
     }
 
@@ -146,7 +150,7 @@ impl Evaluation<'_, '_> {
             return Some(self.equals_any(self.operand(left), values)? != negated);
         }
         let values = Vec::from_iter(values);
-        self.test(left, |left| {
+        self.test_operand(left, |left| {
             // `any_along` has already charged one comparison for this element.
             self.charge_work((values.len() - 1) * WORK_PER_COMPARISON)?;
             Some(self.equals_any(left, values.iter().copied())? != negated)
@@ -155,7 +159,7 @@ impl Evaluation<'_, '_> {
 
     fn any_between(&self, left: &Expression, bounds: &[Expression; 2], negated: bool) -> Truth {
         let (low, high) = (self.operand(&bounds[0]), self.operand(&bounds[1]));
-        self.test(left, |left| {
+        self.test_operand(left, |left| {
             let halves = [
                 self.compare(CompareOp::GreaterOrEqual, left, low),
                 self.compare(CompareOp::LessOrEqual, left, high),
@@ -164,8 +168,8 @@ impl Evaluation<'_, '_> {
         })
     }
 
-    /// Whether `left` equals any of `values`. A list may mix types on purpose, so a mismatch is recorded only if no
-    /// value has a comparable type.
+    /// Whether `left` equals any of `values`. The list of an IN may mix types on purpose, so a mismatch is recorded
+    /// only if no value has a comparable type.
     fn equals_any<'v>(
         &self,
         left: Operand<'_>,
@@ -298,9 +302,8 @@ impl<'m> Evaluation<'_, 'm> {
         }
     }
 
-    /// The value at `path`, which has no `[*]`. `whole_path` is the path as written in the expression, and is used only
-    /// to report mismatches. If `whole_path` has a `[*]`, `path` is the part before the first one. Otherwise the two
-    /// are equal.
+    /// The value at `path`, which is the part of `whole_path` before any `[*]`. `whole_path` is used only to report
+    /// mismatches.
     fn field(&self, path: PathId, whole_path: PathId) -> Value<'_> {
         let Some(Document { fields, .. }) = self.document() else {
             return Value::Null;
@@ -367,6 +370,7 @@ impl<'m> Evaluation<'_, 'm> {
             .as_ref()
     }
 
+    /// Yields nothing if scanning `json` would exceed the work limit.
     fn children<'j>(&self, json: &'j str) -> impl Iterator<Item = Child<'j>> {
         self.charge_scan(json).into_iter().flat_map(children)
     }
@@ -375,6 +379,7 @@ impl<'m> Evaluation<'_, 'm> {
         self.charge_work(text.len()).map(|()| text)
     }
 
+    /// Records an error and returns `None` once the total work exceeds `MAX_STEPS`.
     fn charge_work(&self, work: usize) -> Option<()> {
         self.work_done
             .set(self.work_done.get().saturating_add(work));

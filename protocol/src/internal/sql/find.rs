@@ -7,8 +7,7 @@ use crate::properties::{NAME_SEPARATOR, PAIR_SEPARATOR};
 use memchr::memchr;
 use memchr::memmem::Finder;
 
-/// While a message is evaluated, the values that were found are cached, but only for this many properties: the first in
-/// `PropertyNames`.
+/// The number of properties, from the start of `PropertyNames`, whose values are cached while a message is evaluated.
 const MAX_CACHED: usize = 8;
 
 #[derive(Debug, Clone)]

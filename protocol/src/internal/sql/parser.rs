@@ -669,8 +669,7 @@ impl Parser<'_> {
         {
             return Err(self.semantic_error("the lower bound of BETWEEN is above the upper one"));
         }
-        // `value` is copied below, so its depth is limited. The error speaks of a condition, because a number is never
-        // this deep.
+        // `value` is copied below, so its depth is limited. Only a condition can be nested this deeply.
         if value.depth > MAX_COPIED_DEPTH {
             return Err(self.semantic_error("BETWEEN needs a number on its left, not a condition"));
         }
@@ -797,7 +796,7 @@ impl Parser<'_> {
         }
     }
 
-    /// Applies a unary minus to `inner`, and simplifies `- - - x` to `- x`. A double negation is kept, because it turns
+    /// Applies a unary minus to `inner`, and simplifies `- - - x` to `- x`. Two minus signs are kept, because they turn
     /// a non-number into NULL.
     fn negate(&self, inner: Node) -> Parsed {
         match inner {
