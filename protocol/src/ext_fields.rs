@@ -350,7 +350,7 @@ impl Arena {
 
     pub(crate) fn text_mut(&mut self) -> &mut String {
         if self.0.capacity() == 0 {
-            let pooled_buffer = POOL.try_with(|pooled_buffer| pooled_buffer.borrow_mut().take());
+            let pooled_buffer = POOL.try_with(|pool| pool.borrow_mut().take());
             self.0 = pooled_buffer.ok().flatten().unwrap_or_default();
         }
         &mut self.0

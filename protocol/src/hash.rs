@@ -1,4 +1,4 @@
-//! Java's string hash and the codes made from it: tag codes and index keys.
+//! Java's string hash and the two values made from it: the tags code and the hash of an index key.
 
 /// Java's string hash, computed piece by piece: `h = 31 * h + c` over UTF-16 code units, wrapping at 32 bits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

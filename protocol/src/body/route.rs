@@ -10,7 +10,7 @@ body! {
     pub struct QueueData: Standard {
         /// Name of the broker.
         broker_name: String = "brokerName";
-        /// Permission bits: 4 read, 2 write, 1 inherit.
+        /// Permission bits: 4 read, 2 write, 1 template for new topics.
         perm: i32 = "perm";
         /// The number of queues that consumers read.
         read_queue_nums: i32 = "readQueueNums";
@@ -57,7 +57,7 @@ body! {
     /// Answer to GET_BROKER_CLUSTER_INFO (106).
     #[derive(Eq)]
     pub struct ClusterInfo: Standard {
-        /// Broker name → broker.
+        /// Broker name → the brokers of that set.
         broker_addr_table: BTreeMap<String, BrokerData> = "brokerAddrTable";
         /// Cluster → broker names.
         cluster_addr_table: BTreeMap<String, Vec<String>> = "clusterAddrTable";

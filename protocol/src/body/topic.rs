@@ -43,7 +43,7 @@ body! {
     pub struct TopicConfig: Fastjson {
         /// Whether this is an ordered topic, whose producers keep each key in a fixed queue.
         order: bool = "order";
-        /// Permission bits: 4 read, 2 write, 1 inherit.
+        /// Permission bits: 4 read, 2 write, 1 template for new topics.
         perm: i32 = "perm", default 6;
         /// The number of readable queues.
         read_queue_nums: i32 = "readQueueNums", default 16;

@@ -188,8 +188,7 @@ impl Reader<'_, '_> {
     }
 
     /// Reads the value of `extFields`, an object or null. If the header has `extFields` more than once, the last one
-    /// counts, because `reset` discards the earlier fields. The argument of `reset` says whether the value is an
-    /// object.
+    /// counts.
     fn read_ext_fields(&mut self) -> Result<()> {
         if self.peek() == Some(b'{') {
             self.ext.reset(true);

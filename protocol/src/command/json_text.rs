@@ -173,8 +173,8 @@ pub(super) struct Unescaper<'h> {
 }
 
 impl Unescaper<'_> {
-    /// Appends the text up to the closing quote, and moves past the quote. `end` is the position of the first
-    /// backslash.
+    /// Appends the text up to the closing quote, and moves past the quote. `end` is where the first run of plain text
+    /// ends: at a backslash or the closing quote.
     pub(super) fn run(&mut self, out: &mut String, mut end: usize) -> Result<(), &'static str> {
         loop {
             match self.utf8_text.and_then(|text| text.get(self.at..end)) {
@@ -188,8 +188,8 @@ impl Unescaper<'_> {
             match ascii_escape(&self.text[end..]) {
                 // Fast path for `\u00XX`, six bytes. It is the most frequent escape, because U+0001 and U+0002 separate
                 // a message's properties.
-                Some(control) => {
-                    out.push(control);
+                Some(ascii) => {
+                    out.push(ascii);
                     self.at = end + 6;
                 }
                 None => out.push(self.decode_escape()?),

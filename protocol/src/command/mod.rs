@@ -1,5 +1,5 @@
-//! [`Command`]: a request or an answer of RocketMQ's remoting protocol, and its encoders. The *head* of a frame is
-//! everything before its body.
+//! [`Command`]: a request or an answer of RocketMQ's remoting protocol, and its encoders. For the encoders, the *head*
+//! of a frame is everything before its body. In the parsers, `head` is the header alone.
 //!
 //! A received command points into its frame instead of copying it. A command that the program creates owns its fields.
 //! Frequent answers are written without a command: [`encode_answer_head`] encodes a typed header directly into the
@@ -83,7 +83,7 @@ pub struct Command {
     pub version: i32,
     /// Correlation id. The client chooses it, and the answer repeats it. 0 until the transport sets it.
     pub opaque: i32,
-    /// `FLAG_RESPONSE`, `FLAG_ONEWAY`.
+    /// A set of the bits `FLAG_RESPONSE` and `FLAG_ONEWAY`.
     pub flag: i32,
     /// A reason in plain text. In a binary header, `None` and an empty text are the same.
     pub remark: Option<ByteStr>,
@@ -215,9 +215,9 @@ impl Command {
 
     /// Appends length field, header word and header. The length includes [`Command::body`], which is not appended.
     ///
-    /// A header over 16 MiB, or a key over 32,767 bytes in a binary header, cannot be sent. The fields are then left
-    /// out, and the remark says so. If the command is an answer, its code becomes 1 (`SYSTEM_ERROR`). The sender must
-    /// check the length of the whole frame.
+    /// A header over 16 MiB, or a key over 32,767 bytes in a binary header, cannot be encoded. A header without ext
+    /// fields is then written instead, with a remark that reports the error. If the command is an answer, its code
+    /// becomes 1 (`SYSTEM_ERROR`). The sender must check the length of the whole frame.
     #[doc(hidden)]
     pub fn encode_head(&self, out: &mut BytesMut) {
         self.encode_head_for(out, self.body.len());

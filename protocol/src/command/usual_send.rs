@@ -5,8 +5,9 @@
 //! parser, [`crate::frame::parse`]. For a usual send, both parsers give the same result. A JSON send that needs the
 //! general parser costs the broker about a quarter more processor time.
 //!
-//! The layout is `{"code":310,"extFields":{"a":"…","b":"…",…},"flag":0,…}`, without whitespace. The ext fields of a
-//! send have one-letter names. `i` holds the message's properties, and is the only value that may contain escapes.
+//! The layout is `{"code":310,"extFields":{"a":"…","b":"…",…},"flag":0,…}`, without whitespace. Except for the three
+//! fields of access control, the ext fields have one-letter names. The field `i` holds the message's properties, and is
+//! the only value that may contain escapes.
 
 use std::ops::Range;
 
@@ -63,7 +64,8 @@ pub struct UsualSend {
     frame: Bytes,
 }
 
-/// The raw values of a send's fields, indexed like [`NAMES`]. Excludes the properties, which need unescaping.
+/// The unparsed values of a send's fields, indexed like [`NAMES`]. Access control needs them to verify the signature.
+/// The properties are left out, because they need unescaping.
 #[derive(Debug, Default)]
 #[doc(hidden)]
 pub struct FieldTexts<'f>([Option<&'f str>; NAMES.len()]);
@@ -174,11 +176,11 @@ impl Fields {
                     Some(letter),
                 ),
                 [b'"', ref rest @ ..] => {
-                    let is_next = |name: &&str| {
+                    let is_here = |name: &&str| {
                         let after = rest.strip_prefix(name.as_bytes());
                         after.is_some_and(|after| after.starts_with(b"\":\""))
                     };
-                    (NAMES[..FIRST_LETTER_INDEX].iter().position(is_next)?, None)
+                    (NAMES[..FIRST_LETTER_INDEX].iter().position(is_here)?, None)
                 }
                 _ => return None,
             };
@@ -218,21 +220,21 @@ impl Fields {
     /// Sets the field that `letter` stands for in [`SendMessageRequestV2`](crate::header::SendMessageRequestV2).
     /// Returns `None` if the value cannot be parsed.
     fn set(&mut self, letter: u8, value: &str) -> Option<()> {
-        let long = || parse_short_number(value.as_bytes());
-        let int = || i32::try_from(long()?).ok();
+        let as_i64 = || parse_short_number(value.as_bytes());
+        let as_i32 = || i32::try_from(as_i64()?).ok();
         let scalars = &mut self.scalars;
         match letter {
             b'a' => self.producer_group = self.store_text(value),
             b'b' => self.topic = self.store_text(value),
             b'c' => self.default_topic = self.store_text(value),
-            b'd' => scalars.default_topic_queue_nums = int()?,
-            b'e' => scalars.queue_id = int()?,
-            b'f' => scalars.sys_flag = int()?,
-            b'g' => scalars.born_timestamp = long()?,
-            b'h' => scalars.flag = int()?,
-            b'j' => scalars.reconsume_times = Some(int()?),
+            b'd' => scalars.default_topic_queue_nums = as_i32()?,
+            b'e' => scalars.queue_id = as_i32()?,
+            b'f' => scalars.sys_flag = as_i32()?,
+            b'g' => scalars.born_timestamp = as_i64()?,
+            b'h' => scalars.flag = as_i32()?,
+            b'j' => scalars.reconsume_times = Some(as_i32()?),
             b'k' => scalars.unit_mode = crate::header::is_true(value.as_bytes()),
-            b'l' => scalars.max_reconsume_times = Some(int()?),
+            b'l' => scalars.max_reconsume_times = Some(as_i32()?),
             b'm' => scalars.batch = crate::header::is_true(value.as_bytes()),
             b'n' => self.broker_name = Some(self.store_text(value)),
             _ => return None,

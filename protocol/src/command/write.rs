@@ -23,6 +23,7 @@ pub(super) struct Head<'a> {
     pub(super) body_len: usize,
 }
 
+/// Appends the head of a frame, and takes its ext fields from a typed header.
 pub(super) fn head_with_header<'h>(
     out: &mut BytesMut,
     head: &Head<'_>,
@@ -51,6 +52,7 @@ pub(super) fn head_with_header<'h>(
     fill_in_prefix(out, start, head, fits);
 }
 
+/// Appends the head of a frame, and takes its ext fields from `ext`.
 pub(super) fn head_with_ext(out: &mut BytesMut, head: &Head<'_>, ext: &ExtFields) {
     let start = out.len();
     out.put_bytes(0, PREFIX_LEN);
@@ -152,8 +154,7 @@ fn put_int(out: &mut BytesMut, number: i32) {
 struct JsonSink<'o> {
     out: &'o mut BytesMut,
     opening: &'static [u8],
-    /// Zero until the first field is written. Only the difference between zero and non-zero matters, so `begin_named`
-    /// does not count later fields.
+    /// Zero until the first field is written. After that it is above zero, but is not an exact count.
     field_count: usize,
 }
 
@@ -229,7 +230,7 @@ impl FieldSink for JsonSink<'_> {
 /// Ends the value of a field and starts the name of the next.
 const JSON_SEPARATOR: &[u8] = b"\",\"";
 
-/// The name of a declared field, with the bytes that precede its value in each of the two encodings.
+/// The name of a field of a typed header, with the bytes that precede its value in each of the two encodings.
 #[derive(Debug)]
 pub struct FieldName {
     pub(crate) text: &'static str,
@@ -314,14 +315,13 @@ fn put_escaped(out: &mut BytesMut, text: &str) {
 fn first_escaped(text: &[u8]) -> Option<usize> {
     const ONES: u64 = u64::MAX / 255;
     const HIGH: u64 = ONES << 7;
-    // `zero`, `is_control` and `equal` each test all eight bytes: for zero, for a value below 0x20, and for a given
-    // value. The result has a `HIGH` bit set if any byte passes the test.
-    let zero = |bytes: u64| bytes.wrapping_sub(ONES) & !bytes;
+    // `any_zero`, `any_control` and `any_equal` each have a `HIGH` bit set if any of the eight bytes passes the test.
+    let any_zero = |bytes: u64| bytes.wrapping_sub(ONES) & !bytes;
     let is_clean = |chunk: &[u8; 8]| {
         let chunk = u64::from_ne_bytes(*chunk);
-        let is_control = chunk.wrapping_sub(ONES * 0x20) & !chunk;
-        let equal = |byte: u8| zero(chunk ^ (ONES * u64::from(byte)));
-        (is_control | equal(b'"') | equal(b'\\') | equal(0x7F)) & HIGH == 0
+        let any_control = chunk.wrapping_sub(ONES * 0x20) & !chunk;
+        let any_equal = |byte: u8| any_zero(chunk ^ (ONES * u64::from(byte)));
+        (any_control | any_equal(b'"') | any_equal(b'\\') | any_equal(0x7F)) & HIGH == 0
     };
     let (chunks, _) = text.as_chunks::<8>();
     let clean = 8 * chunks.iter().take_while(|chunk| is_clean(chunk)).count();

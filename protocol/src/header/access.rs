@@ -15,7 +15,7 @@ pub const ZONE_NAME: &str = "__ZONE_NAME";
 pub const ZONE_MODE: &str = "__ZONE_MODE";
 /// Ext field: namespace of all topics and groups of a request (5.x).
 pub const NAMESPACE: &str = "ns";
-/// Ext field: whether the topics and groups have the prefix of [`NAMESPACE`] (5.x).
+/// Ext field: whether the names of topics and groups already start with the [`NAMESPACE`] (5.x).
 pub const NAMESPACED: &str = "nsd";
 
 header! {

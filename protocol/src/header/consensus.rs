@@ -20,7 +20,7 @@ header! {
         controller_leader_address: Option<Cow<'a, str>> = b"controllerLeaderAddress",
         /// Whether the answering name server is the leader.
         is_leader: bool = b"isLeader" or false,
-        /// All peers with their addresses, as in `controllerDLegerPeers`.
+        /// All name servers in the Raft group, as `id-address`, separated by `;`.
         peers: Cow<'a, str> = b"peers",
     }
 
@@ -31,6 +31,7 @@ header! {
         broker_name: &'a str = b"brokerName",
         /// The broker's id within the set.
         broker_id: i64 = b"brokerId",
+        /// Identifies the data on the broker's disk, so that a wiped broker is not mistaken for its former self.
         store_id: &'a str = b"storeId",
         /// The address at which clients reach the broker.
         broker_addr: &'a str = b"brokerAddr",
@@ -38,9 +39,9 @@ header! {
         ha_server_addr: &'a str = b"haServerAddr",
         /// The epoch in which the broker is currently master or slave. 0 right after it starts.
         epoch: i64 = b"epoch",
-        /// The newest epoch known to the broker's store.
+        /// The highest epoch that the broker has ever seen. It is kept across restarts.
         newest_epoch: i64 = b"newestEpoch",
-        /// The epoch of the last message in its log.
+        /// The epoch in which the last record of the broker's log was written.
         log_epoch: i64 = b"logEpoch",
         log_end: i64 = b"logEnd",
         /// Whether its log has every message it acknowledged.
@@ -101,7 +102,8 @@ header! {
         step: &'a str = b"step",
         /// Id of the receiving name server.
         to: &'a str = b"to",
-        /// The id that the sender expects the receiver's Raft log to have; absent in `hello`.
+        /// The expected id of the data on the receiver's disk. A receiver that was wiped has another id, and refuses
+        /// the message. Absent in `hello`.
         store: Option<&'a str> = b"store",
     }
 }

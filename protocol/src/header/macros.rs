@@ -92,11 +92,12 @@ macro_rules! header_fields {
     }};
 }
 
+/// Turns a wire name into a constant `FieldName`.
 macro_rules! field_name {
     ($key:literal) => {{
         use $crate::header::macros::{joined, key_text};
-        // Encode the name at compile time. The JSON form, `","name":"`, also closes the previous value and opens this
-        // one. The binary form has a 16-bit length prefix.
+        // The JSON form, `","name":"`, also closes the previous value and opens this one. The binary form has a 16-bit
+        // length prefix.
         const JSON: &[u8] = &joined::<{ $key.len() + 6 }>(&[b"\",\"", $key, b"\":\""]);
         const BINARY: &[u8] = &joined::<{ $key.len() + 2 }>(&[&[0, $key.len() as u8], $key]);
         const NAME: &$crate::header::FieldName =

@@ -5,7 +5,7 @@ use super::header;
 
 /// An ext field that negotiates incremental registrations (103). The broker sets it in a request, and a name server
 /// that supports them repeats it in the answer. Such a name server treats a registration with a single topic as an
-/// update of just that topic. Other name servers would take that topic for the broker's complete list.
+/// update of just that topic. Other name servers would conclude that the broker has no other topics.
 pub const TAKES_PARTS: &str = "takesParts";
 
 /// An ext field of mini-MQ in the registration (103) of an elected master: the epoch of its election. A name server
@@ -28,9 +28,9 @@ pub const UNASKED_TRANSACTIONS: &str = "unaskedTransactions.";
 #[doc(hidden)]
 pub const MINIMQ_VERSION: &str = "minimqVersion";
 
-/// An ext field that asks to include broker sets that are down. `GET_BROKER_CLUSTER_INFO` then also lists sets that
-/// recently lost their last address. In `GET_ROUTEINFO_BY_TOPIC`, the route of an ordered topic also has the queues
-/// that the catalog assigns to such sets.
+/// An ext field that asks to include broker sets that are down. `GET_BROKER_CLUSTER_INFO` then also lists sets whose
+/// last broker has recently gone. In `GET_ROUTEINFO_BY_TOPIC`, the route of an ordered topic also has the queues that
+/// the catalog assigns to such sets.
 #[doc(hidden)]
 pub const WITH_ABSENT_SETS: &str = "withAbsentSets";
 

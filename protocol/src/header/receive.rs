@@ -1,11 +1,13 @@
-//! Headers for receive mode (POP in RocketMQ 5.x).
+//! Headers for receive mode (POP in RocketMQ 5.x). A received message is *invisible*, or hidden from its group, for a
+//! limited time. The consumer acknowledges it with a receipt handle. If that time ends first, the message is delivered
+//! again.
 
 use std::fmt;
 
 use super::header;
 
-/// The result code of `POP_MESSAGE` if the broker has too many waiting requests or pending messages. For other
-/// requests, 209 has another meaning.
+/// The result code of `POP_MESSAGE` if too many requests are waiting, or too many messages are unacknowledged. For
+/// other requests, 209 has another meaning.
 pub const POLLING_FULL: i32 = 209;
 /// The result code of `POP_MESSAGE` if no message arrived in time.
 pub const POLLING_TIMEOUT: i32 = 210;
@@ -42,12 +44,13 @@ header! {
         exp_type: Option<&'a str> = b"expType",
         /// Tags or SQL.
         exp: Option<&'a str> = b"exp",
-        /// Delivers messages with the same ordering key in order, even if the consumer group is not configured for
-        /// ordering.
+        /// Delivers messages with the same ordering key (RocketMQ's "message group") in order, even if the consumer
+        /// group is not configured for ordering.
         order: bool = b"order" or false,
         /// Identifies this attempt. If the answer is lost, a retry with the same id gets the same messages.
         attempt_id: Option<&'a str> = b"attemptId",
-        /// mini-MQ only: the messages stay hidden while this consumer is alive.
+        /// mini-MQ only: the broker extends the invisible time while this consumer is connected or, behind a proxy,
+        /// keeps making calls.
         auto_renew: bool = b"autoRenew" or false,
         /// mini-MQ only: overrides the group's `retryMaxTimes`.
         max_reconsume_times: Option<i32> = b"maxReconsumeTimes",
@@ -91,7 +94,7 @@ header! {
         suspend: bool = b"suspend" or false,
         /// mini-MQ only: how to treat a failed message. `reject` makes it a dead letter. `retry` delivers it again, or
         /// makes it a dead letter if this was its last attempt. With `retry`, a negative `invisible_time` selects the
-        /// backoff of the group's retry policy.
+        /// backoff of the group's retry policy. Without this field, only the invisible time changes.
         outcome: Option<&'a str> = b"outcome",
         /// mini-MQ only: overrides the group's `retryMaxTimes`.
         max_reconsume_times: Option<i32> = b"maxReconsumeTimes",
@@ -114,8 +117,8 @@ pub struct ReceiptHandle<'a> {
 }
 
 impl<'a> ReceiptHandle<'a> {
-    /// Reads `startOffset popTime invisibleTime reviveQid retry brokerName queueId offset`. A proxy may have appended
-    /// more.
+    /// Reads `startOffset popTime invisibleTime reviveQid retry brokerName queueId offset`. Ignores any further fields,
+    /// which a proxy may have appended.
     pub fn parse(text: &'a str) -> Option<Self> {
         let mut fields = text.split(' ').skip(1);
         Some(Self {

@@ -33,7 +33,7 @@ header! {
         group: &'a str = b"group",
         topic: &'a str = b"topic",
         queue_id: i32 = b"queueId",
-        /// The group's current offset.
+        /// The offset at which the sender believes the group to be. If that is wrong, the broker refuses the move.
         from: i64 = b"from",
         /// The group's new offset.
         to: i64 = b"to",

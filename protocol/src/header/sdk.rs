@@ -9,15 +9,15 @@ use crate::Command;
 /// The ext field with the SDK client's `ip:port`. Its presence marks a request as proxied.
 pub const SDK_PEER: &str = "sdkPeer";
 /// A proxy sends a heartbeat with this ext field to learn when a client loses a permission. Such a heartbeat registers
-/// no client. The broker holds it for the given number of ms, and refuses it as soon as a permission that it needs is
-/// revoked.
+/// no client, but is a long poll that lasts for the field's value in ms. The broker refuses it as soon as the client
+/// loses a permission that the heartbeat needs.
 pub const WATCH_RIGHTS: &str = "watchRightsMillis";
 /// A heartbeat or a receive with this ext field creates no group, and is refused with `SUBSCRIPTION_GROUP_NOT_EXIST` if
-/// its group is missing.
+/// its group is missing. The proxy can then have the group's settings copied from another broker set.
 #[doc(hidden)]
 pub const EXISTING_GROUP: &str = "existingGroup";
 /// Request `DESCRIBE_FOR_SDK` (31040) with this ext field creates nothing. The body of its answer has the group's
-/// settings.
+/// settings, for a broker that lacks the group.
 #[doc(hidden)]
 pub const GROUP_SETTINGS: &str = "groupSettings";
 /// The ext field with the broker's `maxMessageSize`, in the answer to request `DESCRIBE_FOR_SDK` (31040).
@@ -28,7 +28,8 @@ pub const LARGEST_BODY: &str = "maxMessageSize";
 #[doc(hidden)]
 pub const SDK_CLIENT: &str = "sdkClient";
 /// A `CHANGE_MESSAGE_INVISIBLETIME` request with this ext field changes no timeout. Instead it confirms that a batch of
-/// received messages has reached the client. The request names the first message of the batch.
+/// received messages has reached the client. The request names the first message of the batch. Without this
+/// confirmation, the broker would deliver the batch again.
 #[doc(hidden)]
 pub const SDK_PASSED_ON: &str = "sdkPassedOn";
 /// Marks the heartbeat of a client that has no Telemetry stream (the gRPC stream for requests to the client) at this

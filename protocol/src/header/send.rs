@@ -45,7 +45,7 @@ header! {
         queue_id: i32 = b"queueId",
         /// Offset in that queue; for a batch, that of the first message.
         queue_offset: i64 = b"queueOffset",
-        /// Unset by brokers of 4.9.8.
+        /// Brokers of 4.9.8 never set it.
         transaction_id: Option<&'a str> = b"transactionId",
         /// The broker's region, `DefaultRegion`.
         msg_region: Option<&'a str> = b"MSG_REGION",
@@ -143,8 +143,8 @@ pub fn error_text(text: &str) -> String {
         .to_owned()
 }
 
-/// Sets `LAST_ERROR` in the properties of a retry or dead letter. The text is truncated to the room that is left, so
-/// that it never makes the properties too long.
+/// Sets `LAST_ERROR` in the properties of a retry or dead letter. The text is truncated if it would make the properties
+/// too long.
 #[must_use]
 pub fn with_error(properties: PropertiesBuf, text: &str) -> PropertiesBuf {
     /// Room for the properties that a broker adds while the message awaits delivery.
