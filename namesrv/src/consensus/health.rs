@@ -6,12 +6,12 @@
 //! | a master whose disk is slow | asked to hand its role over to a slave |
 //! | a slave whose disk is slow | reported to its master, which drops it from the in-sync set if enough others remain |
 //!
-//! Each of these problems also counts as a *write failure*: for `WRITE_FAILURE_PENALTY_MS`, `can_write` is false for
-//! that member, and elections avoid it.
+//! Each of these problems also counts as a *write failure*: for `WRITE_FAILURE_PENALTY_MS`, `Heartbeat::can_write` is
+//! false for that member, and elections avoid it.
 //!
-//! A member counts as unhealthy only in comparison with healthy members, because no failover helps if all have the same
-//! problem. Replacing a healthy master by mistake loses no messages, because the new master takes over only when the
-//! old one can no longer accept sends.
+//! No failover helps if all members have the same problem. So a disk is slow only in comparison with the others, and a
+//! master is replaced only if a slave is better off. Replacing a healthy master by mistake loses no messages, because
+//! the new master takes over only when the old one can no longer accept sends.
 
 use std::collections::BTreeMap;
 
@@ -34,7 +34,7 @@ const MAX_DOUBLINGS: u32 = 4;
 const RELAPSE_MS: i64 = 600_000;
 /// A disk *stalls* if a write or sync waits for longer than this. The disk may be about to hang.
 const STALL_MS: i64 = 1_000;
-/// For this long after such a stall, a member may not replace an unhealthy master. If the member and the master share a
+/// For this long after its own disk has stalled, a slave may not replace an unhealthy master. If the two share a
 /// volume, the master's disk is about to recover too, and a failover would gain nothing.
 const AFTER_STALL_MS: i64 = 2_000;
 /// How long a master may be *isolated*: cut off from its slaves although they reach this name server.
@@ -144,9 +144,9 @@ impl MemberHealth {
     }
 }
 
-/// Whether `disk` is much slower than `other`: either all its recent syncs were, or sends keep waiting much longer for
-/// it. Each comparison sets a low figure of `disk`, such as its fastest sync, against a typical figure of `other`. A
-/// stall of both disks therefore makes neither look slow.
+/// Whether `disk` is much slower than `other`, either in all its recent syncs or in how long sends wait for it. The
+/// figures of `disk` (`min_us`, `recurring_wait_us`) ignore a single stall, so a stall of both disks makes neither look
+/// slow.
 fn is_much_slower(disk: SyncTimes, other: SyncTimes) -> bool {
     let exceeds = |us, other_us: i64| us > SLOW_SYNC_US.max(other_us.saturating_mul(SLOW_FACTOR));
     let other_wait_us = other.wait_us.map(|us| us.max(other.median_us));
@@ -246,6 +246,7 @@ impl Brokers {
         let (id, master) =
             live_members(set, brokers, now).find(|(id, _)| set.master == Some(*id))?;
         let hangs = master.health.hangs();
+        // The isolation counts only up to the master's last heartbeat, because it may have ended since.
         if !hangs && !master.health.is_isolated_too_long(master.heartbeat.at_ms) {
             return None;
         }

@@ -23,11 +23,13 @@ pub struct Brokers {
     pub(super) heartbeat_timeout_ms: i64,
     /// How many members a new set is expected to have, if that is known.
     pub(super) set_size: Option<usize>,
+    /// When the latest heartbeat of any broker arrived.
     pub(super) last_report_ms: i64,
     /// Since when this name server has been receiving heartbeats without a long gap.
     pub(super) awake_since_ms: i64,
     pub(super) sets: BTreeMap<String, BTreeMap<i64, Broker>>,
-    /// By set name: `(the set's epoch, the time in ms when this name server learned of it)`.
+    /// By set name: the set's epoch, and when this name server learned of it (ms). That time stands for the time of the
+    /// election.
     pub(super) epochs: BTreeMap<String, (i64, i64)>,
     pub(super) requested_masters: BTreeMap<String, RequestedMaster>,
     /// The last logged reason why each set has no master.
@@ -47,8 +49,8 @@ pub(super) struct RequestedMaster {
 #[derive(Debug)]
 pub(super) struct Broker {
     pub(super) heartbeat: Heartbeat,
-    /// The state of the fast failure detector, for a broker with `quickFailover`. `hear` clears it, and the handler
-    /// then sets it again with `watch`.
+    /// Only for a broker with `quickFailover`. `hear` clears it, and the handler then sets it again with
+    /// `Brokers::watch` in `suspicion.rs`.
     pub(super) failover_watch: Option<FailoverWatch>,
     pub(super) health: MemberHealth,
     alive_until_ms: i64,
@@ -179,8 +181,8 @@ impl Brokers {
                 return Err(Refused::Full);
             }
         }
-        // A long gap in all heartbeats means that this name server was stalled or cut off. The fast failure detector
-        // must not count that time as a broker's silence.
+        // A long gap in all heartbeats means that this name server was stalled or cut off. `is_suspected` must not
+        // count that time as a broker's silence.
         if now - std::mem::replace(&mut self.last_report_ms, now) > MAX_HEARTBEAT_GAP_MS {
             self.awake_since_ms = now;
         }
@@ -231,10 +233,9 @@ impl Brokers {
         // A master's store may have been rolled back, for example to a disk snapshot from before its election. The
         // broker must then wait for the next election, or it would lead the same epoch again with an old log.
         //
-        // Such a broker reports that it has never seen the current epoch, but so does a broker that has only just been
-        // elected. The recorded heartbeat tells the two apart, because it keeps the highest epoch of all earlier
-        // reports. `has_lost_role` holds only for the rolled-back broker, which has reported this epoch before and has
-        // no role now.
+        // A rolled-back master and a newly elected one both report a `newest_epoch` below the set's epoch. But only the
+        // rolled-back one has reported the set's epoch before. The recorded heartbeat keeps the highest epoch ever
+        // reported, so `has_lost_role` tells the two apart.
         let sender = self
             .sets
             .get(report.broker_name)
@@ -245,9 +246,9 @@ impl Brokers {
         !is_other_store && !has_forgotten_election
     }
 
-    /// Records a heartbeat that was [`Refused::Twice`]. Returns whether the sender seems to replace the former broker:
-    /// both have the same address, and the former broker has been silent since the sender appeared. The sender then
-    /// only has to wait until the former broker times out.
+    /// Notes a heartbeat that was [`Refused::Twice`]. Returns whether its sender seems to replace the broker that is
+    /// recorded under the same id: both have the same address, and the recorded one has been silent since the sender
+    /// appeared. The sender then only has to wait until that broker times out.
     pub(super) fn record_duplicate(&mut self, report: &ReportMemberRequest<'_>) -> bool {
         let set = self.sets.get_mut(report.broker_name);
         set.and_then(|brokers| brokers.get_mut(&report.broker_id))
@@ -310,8 +311,8 @@ impl Brokers {
             && set.in_sync.iter().any(can_lead)
     }
 
-    /// The highest epoch that any member of `set` reports as its current one. It is never below the set's committed
-    /// epoch.
+    /// The epoch that `set` has reached: the committed one, or a higher one in which a member is already master or
+    /// slave. Unlike `Heartbeat::newest_epoch`, it ignores epochs that a store merely remembers.
     pub(super) fn newest_epoch(&self, name: &str, set: &BrokerSet) -> i64 {
         let brokers = self.sets.get(name).into_iter().flatten();
         let members = brokers.filter(|(id, broker)| set.members.get(id) == Some(&broker.member));

@@ -226,6 +226,7 @@ impl Drop for WriteInFlight<'_> {
 struct Writer {
     folder: Arc<dyn Folder>,
     file: Box<dyn LogFile>,
+    /// The offset of the next record. The file is synced up to the offset `synced`.
     end: u64,
     synced: u64,
     compaction_threshold: u64,

@@ -10,8 +10,6 @@
 //! 2. `renew_when_needed` begins an empty log under a new Raft id, and `run` ends.
 //! 3. Once the new incarnation runs, the leader sees its id in a `Hello`. `change_voters` adds it as a learner, waits
 //!    until it has copied the log, and makes it a voter in place of the old id.
-//!
-//! A peer is a new incarnation if its Raft id, `hello.member(slot)`, differs from its slot's number, `slot.0`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -153,7 +151,8 @@ impl Consensus {
     }
 
     /// In each round the leader commits the changes that the brokers' heartbeats call for. Followers only record when
-    /// they first saw each set's epoch, which they need if they become leader. Returns the reason if Raft stops.
+    /// they first saw each set's epoch (`Brokers::learn`), which they need if they become leader. Returns the reason if
+    /// Raft stops.
     async fn run_rounds(&self, raft: &Raft<Types>) -> String {
         let (mut metrics, mut leader) = (raft.metrics(), None);
         loop {
@@ -228,8 +227,8 @@ impl Consensus {
         let hellos = self.hello_all().await?;
         let mut groups = hellos.values().filter_map(|hello| hello.members.as_ref());
         let Some(members) = groups.find(|members| !members.is_empty()) else {
-            // No peer knows of a group. But if a peer is a new incarnation, a group did exist and its log is lost. Do
-            // not silently start an empty one.
+            // No peer knows of a group. But a peer whose Raft id is not its slot's number is a new incarnation, so a
+            // group did exist and its log is lost. Do not silently start an empty one.
             if let Some((id, _)) = hellos.iter().find(|(id, hello)| hello.member(**id) != id.0) {
                 return Err(format!(
                     "{id} has given up a damaged or outdated Raft log, and no other name server has a copy. To begin \
@@ -249,6 +248,8 @@ impl Consensus {
             self.rejoin_reason.send_replace(Some(cause));
             return Ok(());
         }
+        // `check_slot` reports nothing while there is no leader, or if this is a new incarnation already. So the slot
+        // may still have its former member.
         let has_predecessor = members
             .iter()
             .any(|(id, server)| ServerId::from_raft_id(*id) == self.id && *server != self.identity);
@@ -256,7 +257,7 @@ impl Consensus {
             // The leader will add this name server.
             return Ok(());
         }
-        // The slot's former member is still in the group, and only a leader can replace it.
+        // Only a leader can replace the former member.
         check_peers_support_incarnations(&hellos)?;
         if hellos.values().any(|hello| hello.leads) {
             return Ok(());
@@ -421,10 +422,10 @@ impl Consensus {
         })
     }
 
-    /// The commands that the brokers' heartbeats call for. `news` gets 0 as `listening_since`, because this name server
-    /// has listened to heartbeats since its start.
+    /// The commands that the brokers' heartbeats call for.
     fn pending_commands(&self) -> Vec<Command> {
         let (now_ms, mut brokers) = (self.now_ms(), self.brokers.lock());
+        // The 0 is the time since which this name server has received heartbeats: its start.
         self.state_machine
             .read(|sets| brokers.news(sets, now_ms, 0, self.allows_unclean_election))
     }
@@ -443,9 +444,9 @@ impl Consensus {
 
     async fn commit_pending_commands(&self, raft: &Raft<Types>) {
         let commands = self.pending_commands();
-        // `is_minority_of(0)` says that this Raft group has at most half of the configured peers. The rest may then
-        // have formed another group. Commit nothing if the other group takes precedence, because a master elected here
-        // would depose that group's master.
+        // If this Raft group has at most half of the configured peers, the rest may have formed another group. Commit
+        // nothing if that group takes precedence, because a master elected here would depose the one elected there.
+        // With 0, `is_minority_of` counts only the configured peers.
         if commands.is_empty()
             || self.is_minority_of(0) && self.find_superseding_peer().await.is_some()
         {

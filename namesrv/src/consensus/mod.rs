@@ -10,10 +10,10 @@
 //! - An *incarnation* is a later member in a slot, with a random Raft id. A name server that has lost its log returns
 //!   as a new incarnation. It has forgotten its votes, so under its old id it could vote twice in a term.
 //! - A *hello* is a name server's description of itself and of its group.
+//! - A *store id*, or *store* for short, identifies the data on the disk of a name server or broker, so that a wiped
+//!   server is not mistaken for its former self.
 //!
 //! Terms about brokers:
-//! - A *store id*, or *store* for short, identifies the data on a server's disk, so that a wiped server is not mistaken
-//!   for its former self. Name servers have one too.
 //! - An *intact* broker still has every message that it has acknowledged. After a power cut, a broker no longer counts
 //!   as intact.
 //! - An *unclean* election may lose acknowledged messages.
@@ -86,7 +86,7 @@ openraft::declare_raft_types!(
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ServerIdentity {
-    /// A random id, created with the log. It changes if the name server loses its log.
+    /// The store id. It is random and is created with the log, so it changes if the name server loses its log.
     store: String,
 }
 
@@ -136,9 +136,10 @@ pub(crate) struct Consensus {
     heartbeat_received: tokio::sync::Notify,
     allows_unclean_election: bool,
     started: Instant,
+    /// Limits the concurrent requests, other than Raft appends and catalog requests.
     permits: Arc<Semaphore>,
-    /// Separate permits for Raft appends. Catalog reads cause many appends. On a slow disk, these must not crowd out
-    /// votes and broker heartbeats.
+    /// Limits the concurrent Raft appends. There are many, because the leader confirms its leadership with empty
+    /// appends for catalog reads. On a slow disk, they must not crowd out votes and broker heartbeats.
     append_permits: Arc<Semaphore>,
     catalog_server: CatalogServer,
     leadership_check: tokio::sync::Mutex<Option<catalog::LeadershipCheck>>,
@@ -146,6 +147,7 @@ pub(crate) struct Consensus {
     /// When the election timer was last reset. It is reset, for example, when a message from the leader arrives or a
     /// vote is granted.
     election_timer_start: Mutex<Instant>,
+    /// The sets that are in doubt, as `routes.rs` defines it.
     sets_with_uncertain_master: ArcSwap<BTreeSet<String>>,
     /// Whether peers have order configurations that this name server has not replicated yet.
     lacks_order_configs: AtomicBool,
@@ -157,7 +159,8 @@ pub(crate) struct Consensus {
 }
 
 impl Consensus {
-    /// Opens the log in its folder. Must be called inside a tokio runtime.
+    /// Opens the log in its folder. `checks_access` says whether access control is on. Must be called inside a tokio
+    /// runtime.
     ///
     /// # Errors
     /// [`LogError`].
@@ -233,8 +236,8 @@ impl Consensus {
         self.state_machine.read(Clone::clone)
     }
 
-    /// Why this member has stopped, if it has. It never resumes in this process: after a failed write, for example,
-    /// only a restart can determine what is on disk.
+    /// Why this member has left the group by itself, if it has. It never resumes in this process: after a failed write,
+    /// for example, only a restart can determine what is on disk.
     pub(crate) fn ending(&self) -> Option<Ending> {
         self.ending.borrow().clone()
     }

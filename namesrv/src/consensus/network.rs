@@ -235,7 +235,7 @@ pub(super) struct Peer {
     network: Network,
     member: u64,
     store: String,
-    /// The last log index that the peer has acknowledged. It is sent back in [`CONFIRMED_FIELD`], so that the peer can
+    /// The last log index that the peer has confirmed. It is sent back in [`CONFIRMED_FIELD`], so that the peer can
     /// detect that it has lost entries. openraft makes a new `Peer` for each term.
     confirmed: Option<u64>,
 }

@@ -41,7 +41,7 @@ pub(super) fn catalog_bytes(entry: &Entry<Types>) -> usize {
     catalog_command(entry).map_or(0, CatalogCommand::bytes)
 }
 
-/// The content of a snapshot. In JSON it is the object `sets`, or the array `[sets, catalogs]`.
+/// The content of a snapshot. In JSON it is the object `sets`, or the array `[sets, catalogs]` once catalogs are used.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CommittedState {
     pub(super) sets: Sets,

@@ -36,8 +36,8 @@ impl fmt::Display for RejoinReason {
 
 impl Consensus {
     /// Returns a reason to rejoin if the leader lists a different member in this name server's slot. Members are
-    /// compared by Raft id and by `ServerIdentity`, a random id created with the log. So a name server that has lost
-    /// its log differs from its former self, even under the same Raft id.
+    /// compared by Raft id and by store id. So a name server that has lost its log differs from its former self, even
+    /// under the same Raft id.
     pub(super) fn check_slot(
         &self,
         local_membership: &StoredMembership<u64, ServerIdentity>,

@@ -1,12 +1,12 @@
-//! Detects when this name server's routes may be stale, or *in doubt*: right after a start, and while it is partitioned
-//! from its Raft group.
+//! Detects when this name server's routes may be stale, or *in doubt*.
 //!
-//! Routes are built from the registrations at this name server, whereas Raft records the elected masters separately.
-//! There are three cases:
+//! Routes are built from the registrations at this name server, whereas Raft records the elected masters separately. A
+//! route may be stale in three cases:
 //!
 //! - After a start, an elected master has not registered yet (`has_masters_in`). Lookups then wait, for a limited time.
 //! - A name server with an empty Raft log lacks the order configurations that its peers have (`watch_orders`).
-//! - A name server without a Raft leader may have missed an election (`watch_sets`).
+//! - A name server without a Raft leader may have missed an election. The sets that this may affect are in doubt too
+//!   (`watch_sets`).
 //!
 //! In the last two cases, a client that asks for an affected route is disconnected, so that it asks another name
 //! server.
@@ -23,6 +23,7 @@ use crate::registry::View;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 impl Consensus {
+    /// Whether every set with an elected master also has a registered master in `view`.
     pub(crate) fn has_masters_in(&self, view: &View) -> bool {
         if self.raft.get().is_none() {
             // Raft has not started, so the state machine is not loaded. Only an empty Raft log then proves that no
@@ -77,7 +78,7 @@ impl Consensus {
         std::future::pending().await
     }
 
-    /// Keeps `sets_with_uncertain_master` up to date. Never returns.
+    /// Keeps the sets in doubt (`sets_with_uncertain_master`) up to date. Never returns.
     ///
     /// Without a Raft leader, this name server learns of no elections. A set's route is still safe while all its
     /// in-sync brokers send heartbeats here. If one of them is silent, the set is in doubt, because the route may be

@@ -23,7 +23,7 @@ pub struct BrokerSet {
     pub epoch: i64,
     /// The `brokerId` of the master of this epoch.
     pub master: Option<i64>,
-    /// Counts the changes of the in-sync set.
+    /// Increases with each election, and each change of the in-sync set or of a member's store.
     pub version: i64,
     /// The in-sync set: the members that have every acknowledged message. It includes the master.
     pub in_sync: BTreeSet<i64>,

@@ -24,8 +24,8 @@ use crate::catalog::Catalogs;
 
 type RaftStorageError = StorageError<u64>;
 
-/// An AppendEntries request takes no further entry once it is this large. The follower must store the request within
-/// 375 ms, which is openraft's timeout for it.
+/// An AppendEntries request takes no further entry once it is this large, because the follower must store it within
+/// openraft's timeout of 375 ms.
 const FULL_APPEND_BYTES: usize = 64 << 10;
 
 #[derive(Clone, Debug)]
@@ -34,9 +34,9 @@ pub(super) struct Storage {
     /// Whether a purge waits for the snapshot that replaces its entries. openraft's test suite purges without a
     /// snapshot.
     pub(super) awaits_snapshots: bool,
-    /// This member's Raft id, if it has peers. openraft lets a leader resume its term after a restart. If its disk was
-    /// restored from an older copy meanwhile, the leader would reuse the ids of entries that its peers have already
-    /// committed. So the storage reports this member as a mere candidate, which has to win another term.
+    /// This member's Raft id, if it has peers. After a restart, the storage reports this member as a mere candidate
+    /// even if it was the leader, so it has to win another term. Otherwise openraft would let it resume its term, and
+    /// a leader whose disk was restored from an older copy would reuse the ids of entries that are already committed.
     pub(super) forgets_victory_of: Option<u64>,
 }
 

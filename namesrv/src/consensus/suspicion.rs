@@ -1,9 +1,10 @@
 //! The failure detector for brokers with `quickFailover`. A master is *suspected* after a short gap in its heartbeats,
 //! or when its connection closes, and is then replaced before the normal heartbeat timeout.
 //!
-//! A false suspicion cannot lead to two masters that both acknowledge sends. The old master needs the confirmation of
-//! every in-sync slave, including its successor, and the successor stops confirming when it is elected. Also, with each
-//! confirmation a slave promises not to take over for a certain time. The successor lets that time pass first.
+//! A false suspicion cannot lead to two masters that both acknowledge sends. To acknowledge a send, the old master
+//! needs the confirmation of every in-sync slave, and its successor stops confirming when it is elected. Each
+//! confirmation also grants the master a *lease*: a time in which the slave will not take over. The old master stops
+//! accepting sends before the lease ends, and the successor waits until it has ended.
 
 use std::collections::BTreeMap;
 
@@ -112,8 +113,8 @@ impl Brokers {
         now: i64,
     ) -> Option<Decision> {
         let master = brokers.get(&set.master?)?;
-        // Replace a restarted master too, because electing it again would be no quicker. A broker that has just started
-        // waits a while before it acts as master, in case it has promised another master not to take over.
+        // Replace a restarted master too. It could not resume sooner than a slave can take over, because a broker that
+        // has just started waits out any lease that it may have granted before the restart.
         let has_restarted = master.failover_watch.is_some()
             && master.heartbeat.has_lost_role(set)
             && !master.heartbeat.leaving;
@@ -123,9 +124,9 @@ impl Brokers {
         let others: Vec<_> = live_members(set, brokers, now)
             .filter(|(id, broker)| Some(*id) != set.master && !self.is_suspected(broker))
             .collect();
-        // The new master needs a slave to replicate to. Normally the new in-sync set has a second member for that. A
-        // slave with a slow disk will do too (`has_standby`): although it is left out of the in-sync set, it goes on
-        // replicating, and the master takes it back in when too few other slaves are left.
+        // The new master needs a slave to replicate to, normally a second member of the new in-sync set. A *standby*
+        // will do too: a member that is out of sync only because its disk is slow. It still replicates, and the new
+        // master takes it back in if it has too few slaves.
         let has_standby =
             others.len() > 1 && others.iter().any(|(_, slave)| slave.health.is_slow(now));
         let others = others

@@ -92,8 +92,8 @@ pub(crate) fn settings(config: &NamesrvConfig) -> AclSettings {
 /// Watches the catalogs, and makes their users of type `Super` admin accounts of this name server, so that an operator
 /// has one password for brokers and name servers.
 pub(crate) async fn follow_administrators(state: Arc<State>) {
-    // There is nothing to do without access control or catalogs. Nor is there with `has_broker_users`: this name server
-    // then reads the user file of a broker in its process, and that file already has these users.
+    // There is nothing to do without access control or catalogs. With `has_broker_users`, this name server already gets
+    // these users from the user file of the broker in its process.
     let (Some(access), Some(consensus), false) =
         (&state.access, &state.consensus, state.has_broker_users)
     else {

@@ -1,4 +1,5 @@
-//! Handles the requests about brokers (`RouteInfoManager` of RocketMQ 4.9.8).
+//! Handles the requests about brokers (`RouteInfoManager` of RocketMQ 4.9.8). In a registration, the broker id 0 means
+//! master, whatever `brokerId` the sender is configured with.
 
 use minimq_common::clock::Clock;
 use minimq_protocol::Command;
@@ -50,7 +51,7 @@ impl State {
         let clusters_with_catalog = self.clusters_with_catalog();
         let has_catalog = clusters_with_catalog.contains(header.cluster_name);
         let mut registry = self.registry(lock_mode)?;
-        let replaced_master = self.displaced_master(&header, &registry);
+        let replaced_master = self.replaced_master(&header, &registry);
         let registered = registry
             .register_in_cluster(&registration, has_catalog, self.now_ms())
             .map_err(|refused| {
@@ -58,6 +59,8 @@ impl State {
                 tracing::warn!("registration of {broker} at {addr} refused: {refused}");
                 Refusal::error(refused)
             })?;
+        // Until it learned of its election, this master registered under its configured id. That may have pushed a
+        // slave out of the registry, because the broker configured as 0 borrows the master's id while it is a slave.
         if header.broker_id == 0 && request.ext.contains(MASTER_EPOCH) {
             registry.restore_displaced_slave(header.broker_name, header.broker_addr);
         }
@@ -73,7 +76,7 @@ impl State {
             master_addr: registered.master_addr.as_deref(),
         });
         // A mini-MQ broker sends `TAKES_PARTS` to ask whether partial registrations (single topics) are supported.
-        // RocketMQ's brokers do not send it, and get none of the extra fields.
+        // RocketMQ's brokers do not send it, and get none of the following three fields.
         if request.ext.get(TAKES_PARTS).is_some() {
             answer = answer
                 .with_ext(TAKES_PARTS, "true")
@@ -122,7 +125,7 @@ impl State {
 
     /// The address of the master that the sender replaces. `None` unless the sender registers as master while another
     /// master of its set is still registered.
-    fn displaced_master(
+    fn replaced_master(
         &self,
         header: &RegisterBrokerRequest<'_>,
         registry: &Registry,
@@ -138,8 +141,8 @@ impl State {
         })
     }
 
-    /// Records what a registering master declares: whether its set admits clients without an account, the address of
-    /// its load balancer, and the address that it advertises.
+    /// Records what a registering master declares: whether its set admits clients without an account, and the addresses
+    /// of the set's load balancer and gateway.
     fn record_declarations(&self, set: &str, request: &Command) {
         if request.ext.contains(OPEN_ACCESS_FIELD) {
             self.open_sets.write().insert(set.to_owned());

@@ -1,8 +1,8 @@
 //! Handles requests (`DefaultRequestProcessor` of RocketMQ 4.9.8).
 //!
-//! A request is *postponed* if it may take long (a large registration, a list of many topics, a file write) or would
-//! wait for the registry's lock. All later requests from the same socket read are postponed too, to keep their order.
-//! Once that read is decoded, the postponed requests run on a blocking thread.
+//! A request is *postponed* if it may take long (a large registration, a list of many topics, a file write), or would
+//! wait for the registry's lock or for `WARM_UP`. All later requests from the same socket read are postponed too, to
+//! keep their order. Once that read is decoded, the postponed requests run on a blocking thread.
 
 mod access;
 mod brokers;
@@ -58,6 +58,7 @@ pub(crate) const OVERLOAD: &str = "[OVERLOAD]system busy, start flow control for
 pub type OnUpdate = Box<dyn Fn(&Update, &NamesrvConfig) + Send + Sync>;
 
 pub(crate) struct State {
+    /// Reads `registry` without its lock.
     pub(crate) view: Arc<View>,
     pub(crate) registry: Mutex<Registry>,
     pub(crate) kv: KvConfig,
@@ -65,7 +66,7 @@ pub(crate) struct State {
     pub(crate) master_addresses: RwLock<BTreeMap<String, String>>,
     /// The address at which classic clients reach each set's gateway (`remotingAccessAddr`), if set.
     pub(crate) access_addresses: RwLock<BTreeMap<String, String>>,
-    /// The fingerprint that each broker has registered, by broker address.
+    /// By broker address: the id by which clients tell that broker from another with the same name and address.
     pub(crate) fingerprints: RwLock<BTreeMap<String, String>>,
     /// The broker sets whose masters admit clients without an account.
     pub(crate) open_sets: RwLock<BTreeSet<String>>,
@@ -78,6 +79,7 @@ pub(crate) struct State {
     pub(crate) has_broker_users: bool,
     /// Inside `minimq node`: the problems that keep the node from being ready.
     pub(crate) node_problems: Option<watch::Receiver<ProblemList>>,
+    /// Inside `minimq node`: the description of the node and its peers, for admin tools.
     pub(crate) deployment: Option<Deployment>,
     /// `None` without `enableControllerInNamesrv`.
     pub(crate) consensus: Option<Arc<Consensus>>,
@@ -323,8 +325,8 @@ impl State {
 
 impl State {
     /// Waits for the permits to run postponed requests. Returns `None` at once if too many connections wait already.
-    /// Their number is limited because a waiting connection keeps its requests in memory. It is not read either, so a
-    /// disconnect goes unnoticed.
+    /// Their number is limited because a waiting connection keeps its requests in memory, even after its client has
+    /// gone: nothing reads the socket meanwhile.
     async fn acquire_slow_permits(&self) -> Option<[SemaphorePermit<'_>; 2]> {
         let waiting = self.waiting_permits.try_acquire().ok()?;
         // The semaphore is never closed.

@@ -35,8 +35,9 @@ impl State {
         orders
     }
 
-    /// Stores the configuration that an admin tool requests. RocketMQ's tool lists all sets of the cluster in arbitrary
-    /// order. So inactive sets are left out, and the old configuration is kept if the request only reorders it.
+    /// Stores the configuration that an admin tool requests. RocketMQ's tool puts all sets of the cluster into it, in
+    /// arbitrary order. So inactive sets are left out, and the old configuration is kept if the request only reorders
+    /// it.
     pub(super) fn validate_and_store_order(
         &self,
         topic: &str,
