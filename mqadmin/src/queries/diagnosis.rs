@@ -1,9 +1,11 @@
 //! The cluster diagnosis, used by `mqadmin` and the web console. It runs the checks of the submodules, and returns a
 //! `Finding` for each problem: what is wrong, why that matters, and what to do.
 //!
-//! Each submodule checks one subject, usually in a function `examine`. The arguments of `finding` are severity, kind,
-//! subject, reason and remedy. A node is *lost* if it is down although its set lists it as a member. A set is *halted*
-//! if lost nodes have left it without a master or with too few members.
+//! Each submodule checks one area, usually in a function `examine`. It calls `finding` with the severity, kind,
+//! subject, reason and remedy.
+//!
+//! A node is *lost* if it is down although its set lists it as a member. A set is *halted* if lost nodes have left it
+//! without a master, or with too few members to accept sends.
 
 mod archive;
 mod catalog;
@@ -66,7 +68,7 @@ pub(crate) struct Finding {
     pub(crate) remedy: String,
     /// The message that blocks a queue of the group.
     pub(crate) blocker: Option<Blocker>,
-    /// Whether the finding is about the state of a server, as found by `server_findings`.
+    /// Whether the finding comes from `server_findings`, which the console's home page also runs itself.
     pub(crate) is_server_finding: bool,
 }
 
@@ -99,7 +101,7 @@ pub(crate) struct Diagnosis {
     /// Findings for the servers that the user's account may not examine. They are kept apart, because they do not mean
     /// that anything is wrong.
     pub(crate) hidden: Vec<Finding>,
-    /// What could not be examined.
+    /// The errors that left the check of the groups incomplete.
     pub(crate) failures: Vec<String>,
 }
 
@@ -212,7 +214,8 @@ pub(crate) async fn diagnose_cluster(
     drift::examine(cx, &masters, &mut found).await;
     check_unread_queues(&masters, &mut found);
     deployed::examine(cx, &masters, &mut found).await;
-    // Name servers without a majority withhold the routes through which groups are found.
+    // Skip the groups if the name servers lack a majority: they then withhold the routes through which groups are
+    // found.
     let failures = if masters.is_empty() || causes::lacks_quorum(&state) {
         Vec::new()
     } else {

@@ -3,8 +3,8 @@
 //!
 //! But each failure leaves a copy of the message, with the same id. The copy waits in the delay or timer topic, and
 //! then moves to the group's retry topic. After the last attempt, it goes to the group's dead-letter topic instead.
-//! This file searches those four topics by the id, and the newest copy decides the outcome. The retry counts cannot
-//! decide it, because a replayed dead letter starts again at 0.
+//! This file searches those four topics by the id, and the newest copy decides the outcome. That need not be the copy
+//! with the highest retry count, because a replayed dead letter starts again at 0.
 
 use minimq_client::Delivery;
 use minimq_client::admin::{MessageTrack, TrackState};
@@ -21,7 +21,7 @@ pub(crate) enum FailureOutcome {
     DeadLetter,
 }
 
-/// Returns `None` if there is no sign that the group has failed on the message.
+/// Returns `None` if there is no sign that `track.group` has failed on the message.
 pub(crate) async fn failure_outcome(
     cx: &Context,
     message: &Delivery,
@@ -31,10 +31,8 @@ pub(crate) async fn failure_outcome(
         return None;
     }
     let (id, record) = (message.id(), message.record());
-    // Finds the copies in `topic` that are newer than the message, and returns the `storing_order` of the newest. A
-    // copy's property `RETRY_TOPIC` holds its original topic, and `REAL_TOPIC` the topic that it goes to after a delay.
-    // All groups share the delay and timer topics. For these two, `destination` selects the copies bound for this
-    // group's retry topic.
+    // Returns the `storing_order` of the newest copy in `topic` that was stored after the message. All groups share the
+    // delay and timer topics, so there `destination` selects the copies bound for this group's retry topic.
     let newest_in = async |topic: &str, destination: Option<&str>| {
         // An error counts as no copies, since the topic may not exist: most groups have no dead-letter topic.
         let copies = cx
@@ -42,6 +40,7 @@ pub(crate) async fn failure_outcome(
             .copies_by_unique_id(topic, &id)
             .await
             .unwrap_or_default();
+        // `RETRY_TOPIC` holds a copy's original topic, and `REAL_TOPIC` the topic that it goes to after its delay.
         let later_copies = copies.iter().filter(|copy| {
             storing_order(copy) > storing_order(message)
                 && copy.property(property::RETRY_TOPIC)

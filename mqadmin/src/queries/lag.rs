@@ -17,7 +17,7 @@ use crate::failure::Failure;
 
 pub(crate) use summary::{Lag, Trend};
 
-/// How long a group's oldest message may wait before the health check warns.
+/// How long a group's oldest message may wait before the diagnosis warns.
 pub(crate) const LATE_AFTER: Duration = Duration::from_secs(60);
 
 /// Whether a group belongs to users. The built-in groups of every broker are hidden.
@@ -59,8 +59,8 @@ impl GroupLag {
         }
     }
 
-    /// The time since the group was last connected, consumed, or had its offsets moved. `None` for a group with
-    /// members, and if the masters' release does not report it.
+    /// The time since the group last had a member, consumed a message, or had its offsets moved. `None` if it has
+    /// members, or if the masters' release does not report this time.
     pub(crate) fn idle_time(&self) -> Option<Duration> {
         self.unseen_for.filter(|_| self.members.is_empty())
     }
@@ -92,7 +92,8 @@ impl GroupLag {
     }
 }
 
-/// The groups that the user may see, sorted by name, and the errors of masters that did not answer.
+/// The groups, sorted by name, and the errors of masters that did not answer. Built-in groups are left out, unless
+/// `scope` names one.
 pub(crate) async fn read(
     cx: &Context,
     masters: &[String],

@@ -47,6 +47,7 @@ pub(crate) struct KeyMatches {
     pub(crate) is_truncated: bool,
     /// Whether some broker does not support the request.
     pub(crate) is_unsupported: bool,
+    /// Error texts that say what could not be searched.
     pub(crate) unsearched: Vec<String>,
 }
 
@@ -86,12 +87,12 @@ pub(crate) async fn group_states(cx: &Context, message: &Delivery) -> Vec<GroupS
     query.end_ms = message.stored_ms().saturating_add(1);
     query.max = MAX_LOOKUP_RESULTS as i32;
     let found = ask_each_set(cx, Some(message.record().topic()), &query).await;
-    let mut copies = found.unwrap_or_default().messages;
-    copies.retain(|copy| copy.message.offset_id() == message.offset_id());
-    mark_filtered_messages(cx, &mut copies).await;
-    copies
+    let mut same_id = found.unwrap_or_default().messages;
+    same_id.retain(|located| located.message.offset_id() == message.offset_id());
+    mark_filtered_messages(cx, &mut same_id).await;
+    same_id
         .pop()
-        .map(|copy| copy.location.groups)
+        .map(|located| located.location.groups)
         .unwrap_or_default()
 }
 
@@ -189,7 +190,7 @@ fn apply_failures(messages: &mut [Located], mut failures: Vec<FailedDelivery>) {
 
 /// Marks the messages that a group's filter drops. Brokers do not record filter results, so the filters are run again.
 async fn mark_filtered_messages(cx: &Context, messages: &mut [Located]) {
-    let (mut states, mut trials) = (Vec::new(), Vec::new());
+    let (mut states, mut runs) = (Vec::new(), Vec::new());
     for Located {
         broker,
         message,
@@ -202,19 +203,19 @@ async fn mark_filtered_messages(cx: &Context, messages: &mut [Located]) {
                 Consumption::Waiting | Consumption::Consumed | Consumption::Passed
             );
             if state.has_filter && depends_on_filter {
-                trials.push((&*broker, state.clone(), &*message));
+                runs.push((&*broker, state.clone(), &*message));
                 states.push(state);
             }
         }
     }
-    trials.truncate(MAX_FILTER_RUNS);
-    let verdicts = cx.map_concurrently(&trials, |(broker, state, message)| {
+    runs.truncate(MAX_FILTER_RUNS);
+    let trials = cx.map_concurrently(&runs, |(broker, state, message)| {
         run_filter(cx, broker, state, message)
     });
-    let mut verdicts = verdicts.await.into_iter();
+    let mut trials = trials.await.into_iter();
     for state in states {
         // `None` if the filter could not be run, or `MAX_FILTER_RUNS` was reached.
-        let trial = verdicts.next().flatten();
+        let trial = trials.next().flatten();
         match (
             trial.as_ref().and_then(|trial| trial.is_delivered),
             state.state,
@@ -231,7 +232,7 @@ async fn mark_filtered_messages(cx: &Context, messages: &mut [Located]) {
 }
 
 /// Runs a group's filter on a message. A filter that fails with an error can block the queue. So for an unconsumed
-/// message, this also checks whether the filter fails on the group's next message.
+/// message, this also tries the filter at the group's committed offset.
 async fn run_filter(
     cx: &Context,
     broker: &BrokerAddress,

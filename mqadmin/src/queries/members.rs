@@ -49,7 +49,7 @@ pub(crate) async fn all_connections(
                 merged.consume_from_where = merged.consume_from_where.or(base.consume_from_where);
             }
             Err(error) => {
-                // An error without a result code is not a refusal by the broker, so report the broker as unreachable.
+                // An error without a result code means that the broker has not answered.
                 if error.code().is_none() {
                     cx.reach.record_unanswered(addr);
                 }

@@ -157,7 +157,7 @@ pub(crate) struct FilterServerState {
     pub(crate) stats: Option<FilterServerStats>,
 }
 
-/// The addresses of all filter servers, in order.
+/// The addresses of all filter servers, sorted.
 pub(crate) async fn filter_servers(cx: &Context) -> Result<Vec<String>, Failure> {
     let by_broker = cx.admin.filter_servers().await?;
     let servers = BTreeSet::from_iter(by_broker.into_values().flatten());

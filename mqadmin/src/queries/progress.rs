@@ -63,7 +63,7 @@ pub(crate) fn queue_lag(offsets: &OffsetWrapper) -> i64 {
         .saturating_sub(offsets.consumer_offset)
 }
 
-/// A member's client library, ordered from old to new.
+/// A member's client library. A newer one compares as greater.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ClientSoftware {
     protocol_version: i32,

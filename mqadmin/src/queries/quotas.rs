@@ -1,4 +1,4 @@
-//! Reads the rate quotas of topics, groups and accounts from several brokers, and finds those that currently throttle
+//! Reads the quotas of topics, groups and accounts from several brokers, and finds those that currently throttle
 //! clients.
 
 use minimq_client::Error;

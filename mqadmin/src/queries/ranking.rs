@@ -20,7 +20,7 @@ use crate::options::values::choice;
 use crate::output::text;
 
 /// Maximum number of routes that are read to find the topics affected by a failed broker set. With more topics, a
-/// general notice is shown instead.
+/// notice only says that the totals leave out that set.
 const MAX_ROUTE_LOOKUPS: usize = 200;
 
 /// The footnote for each table of sizes.
@@ -189,8 +189,8 @@ async fn lags(
 /// The totals by topic, and the errors of failed requests.
 type Totals = (BTreeMap<String, TopicTotal>, Vec<String>);
 
-/// Reads the totals with one request to each broker set. The result may have more than `topics`, such as internal ones
-/// without a route.
+/// Reads the totals with one request to each broker set. The result may include topics that are not in `topics`, such
+/// as internal ones without a route.
 pub(crate) async fn totals(cx: &Context, topics: &[String]) -> Result<Totals, Failure> {
     let mut query = UsageQuery::default();
     // The query takes one topic, or none for all.

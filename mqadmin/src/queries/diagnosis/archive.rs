@@ -41,7 +41,8 @@ fn check_archive_error(node: &Node, status: &ArchiveStatus, findings: &mut Vec<F
     let set = &node.broker.address.broker_name;
     // Replace the generic health finding, which has the same reason but no specific remedy.
     findings.retain(|existing| !(existing.kind == KIND_UNHEALTHY && existing.reason == *error));
-    // A set cannot write to an archive that it does not own, as after a restore. `archive adopt` makes it the owner.
+    // An archive is read-only for a set that does not own it, as after a restore. `archive adopt` makes the set its
+    // owner.
     let (kind, remedy) = if status.is_read_only {
         (
             "archive not adopted",

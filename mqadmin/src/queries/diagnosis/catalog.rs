@@ -54,7 +54,8 @@ pub(super) async fn examine(
     }
 }
 
-/// Finds sets whose release does not support a catalog. Such a broker reports itself as healthy.
+/// Among the sets that have not joined the catalog, finds those whose release does not support one. Their brokers
+/// report themselves as healthy.
 async fn find_too_old_sets(cx: &Context, catalog: &CatalogView, findings: &mut Vec<Finding>) {
     for (name, set) in &catalog.sets {
         if let Some(master) = set.master().filter(|_| set.state.is_none())

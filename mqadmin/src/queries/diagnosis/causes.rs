@@ -26,6 +26,7 @@ pub(super) fn merge_shared(findings: Vec<Finding>) -> Vec<Finding> {
             .iter_mut()
             .find(|existing| existing.kind == finding.kind && existing.reason == finding.reason)
         {
+            // A server's findings are adjacent, so this check keeps it from being listed twice.
             Some(existing) if is_listed_last(&finding.subject, &existing.subject) => {}
             Some(existing) => existing.subject += &format!(", {}", finding.subject),
             None => merged.push(finding),
@@ -40,7 +41,8 @@ fn is_listed_last(subject: &str, list: &str) -> bool {
         .is_some_and(|before| before.is_empty() || before.ends_with(", "))
 }
 
-/// Whether the node is lost. One finding then covers both its broker and its name server.
+/// Whether the node is down, although `--peers` or its set lists it. One finding then covers both its broker and its
+/// name server.
 pub(super) fn is_lost(state: &ClusterState, node: &Node) -> bool {
     state.layout == Layout::Nodes
         && !node.is_running()
@@ -62,15 +64,16 @@ pub(super) fn is_halted_by_lost_nodes(state: &ClusterState, set: &BrokerSet) -> 
         && (set.lacks_members() || set.master().is_none())
 }
 
-/// The advice to force an election, if the set needs one. If no running member is known to have all acknowledged
-/// messages, the set has no master until a member that is down returns.
+/// The advice to force an election, for a set that would otherwise have no master until a member returns. That happens
+/// if no running member is known to have all acknowledged messages: each is out of sync, or may have lost part of its
+/// log (`LOG_IN_DOUBT`).
 pub(super) fn forced_election(set: &BrokerSet) -> Option<String> {
     let running = || set.nodes.iter().filter(|node| node.is_running());
     let is_unelectable = |node: &Node| {
         node.is_in_sync() == Some(false) && node.is_broker_reachable()
             || node.has_stat(LOG_IN_DOUBT)
     };
-    let waits = set.master().is_none()
+    let needs_forcing = set.master().is_none()
         && !set.lacks_members()
         && set.running_count() < set.nodes.len()
         && running().all(is_unelectable);
@@ -83,7 +86,7 @@ pub(super) fn forced_election(set: &BrokerSet) -> Option<String> {
     Some(format!(
         "No running member is known to have all acknowledged messages. If the other is gone for good, `mqadmin broker \
          elect {} --force` goes on with the newest log, and loses what that lacks",
-        best.filter(|_| waits)?.addr()
+        best.filter(|_| needs_forcing)?.addr()
     ))
 }
 

@@ -32,7 +32,7 @@ pub(super) async fn examine(
 async fn filling_topics(cx: &Context, master: &Master<'_>, forecast: Forecast) -> Vec<Finding> {
     let capacity = forecast.log_bytes.saturating_add(forecast.room_bytes);
     let threshold = capacity / WARNING_PARTS;
-    // A disk that is full has a finding of its own.
+    // A full disk (`room_bytes == 0`) has a finding of its own.
     if forecast.log_bytes < threshold
         || forecast.room_bytes == 0
         || forecast.time_until_full().is_none()

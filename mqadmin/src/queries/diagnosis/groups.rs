@@ -51,8 +51,7 @@ pub(super) async fn examine(
         )
         .with_group(group)
     }));
-    // `masters` are the brokers that answered earlier in the diagnosis. Keep only the errors that name one of them. The
-    // other brokers were already reported as unreachable.
+    // Keep only the errors that name one of `masters`. Any other master was already reported as unreachable.
     let failures = failures
         .into_iter()
         .filter(|text| {
@@ -246,7 +245,7 @@ async fn check_members<'g>(
     groups: &'g [GroupProgress],
     findings: &mut Vec<Finding>,
 ) -> Vec<(&'g GroupProgress, MemberReports)> {
-    // Ask push consumers (`ConsumePassively`) and POP consumers, but not pull consumers.
+    // Ask push consumers (`ConsumePassively`) and those in receive mode (`ConsumePop`).
     let asked: Vec<&GroupProgress> = groups
         .iter()
         .filter(|group| {
@@ -264,8 +263,8 @@ async fn check_members<'g>(
     let mut reports = Vec::new();
     for (group, answer) in asked.iter().zip(answers) {
         match answer {
-            // Members in receive mode own no queues. If a group has such a member, check only whether another member
-            // owns queues, because messages are then consumed twice.
+            // Members in receive mode own no queues. If another member of their group does, messages are consumed
+            // twice.
             Ok(members) if members.values().any(is_receiving_member) => {
                 let pulls = members.values().any(|info| !info.mq_table.is_empty());
                 findings.extend(pulls.then(|| {
@@ -316,8 +315,8 @@ async fn query_members(cx: &Context, group: &GroupProgress) -> Result<MemberRepo
     Ok(reports)
 }
 
-/// Fetches the queues from which each group receives. Asks the masters to which its members are connected, so no routes
-/// are needed.
+/// Fetches the queues that each group consumes in receive mode. Asks the masters to which its members are connected, so
+/// no routes are needed.
 async fn received_queues<'g>(cx: &Context, groups: &'g [GroupProgress]) -> ReceivedByGroup<'g> {
     let mut requests = Vec::new();
     for group in groups {

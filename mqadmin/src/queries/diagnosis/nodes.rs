@@ -29,7 +29,7 @@ pub(super) fn examine(state: &ClusterState) -> Vec<Finding> {
                             .unwrap_or_else(|| unreachable_finding(state.layout, node, why)),
                     );
                 }
-                // The replication check reports a broker set without any running broker, as a single finding.
+                // `replicas.rs` reports a set without any running broker, as a single finding.
                 Health::Unreachable(_) if set.running_count() == 0 => {}
                 Health::Unreachable(_) => findings.push(unregistered_finding(node)),
                 health @ Health::NeedsAccount => {
@@ -56,7 +56,7 @@ fn node_down_finding(state: &ClusterState, set: &BrokerSet, node: &Node) -> Find
     let start = "start `minimq node` on that machine, or on a new one with the same name and options. If it runs, \
                  check its log and its network";
     let remedy = match causes::forced_election(set) {
-        // Do not suggest a new machine: the set waits for the data on this one.
+        // Do not suggest a new machine: the lost one may have the only complete log.
         Some(forcing) => format!("start `minimq node` on that machine, with its data. {forcing}"),
         None => start.to_owned(),
     };
@@ -110,8 +110,8 @@ fn unregistered_finding(node: &Node) -> Finding {
 /// The findings for the problems that a node reports about itself. Problems caused by its disk are replaced by one disk
 /// finding, and mere symptoms of other nodes being down are omitted.
 fn reported_problem_findings(state: &ClusterState, set: &BrokerSet, node: &Node) -> Vec<Finding> {
-    // Skip the error in the node's replication report: `replicas.rs` reports it with a better remedy. If a slave has
-    // that error, skip its other replication problems too, since they follow from it.
+    // `trouble` says why the node's replication does not work. Skip it here, because `replicas.rs` reports it with a
+    // better remedy. On a slave, all other replication problems follow from it, so skip them too.
     let replication_error = node
         .replication
         .as_ref()

@@ -190,16 +190,16 @@ fn check_has_slaves(layout: Layout, set: &BrokerSet, master: &Node) -> Option<Fi
             remedy,
         ));
     }
-    // Nothing is wrong if a slave is connected. Without a replication report, assume that all other running members are
-    // connected.
+    // Nothing is wrong if a slave is connected. If the master's replication status (`info`) could not be read, assume
+    // that all other running members are connected.
     if info.map_or(set.running_count() - 1, |info| {
         info.ha_connection_info.len()
     }) > 0
     {
         return None;
     }
-    // `NEEDS_NO_SLAVE` marks a master that acknowledges sends without a slave. That deserves a warning, unless it is
-    // configured without peers (`IS_LONE_NODE`).
+    // No slave is connected. That is an error if the master needs one to acknowledge sends. A master that reports
+    // `NEEDS_NO_SLAVE` gets a warning, unless it is configured without peers. Any other master gets no finding.
     let reason = if master.needs_slave() {
         "no slave copies this SYNC_MASTER: its messages are on one disk only, and sends are refused or answered with \
          SLAVE_NOT_AVAILABLE"
@@ -247,6 +247,7 @@ fn check_replicating(slave: &Node) -> Option<Finding> {
         Severity::Error,
         "nothing copied",
         slave.title(),
+        // The broker's advice has a placeholder for its own address.
         error.replace("HOST:PORT", slave.addr()),
         remedy,
     ))
@@ -278,7 +279,7 @@ fn same_set(member: &BrokerAddress, other: &BrokerAddress) -> bool {
 async fn accounts_digest(cx: &Context, broker: &BrokerAddress) -> Option<String> {
     let request = Command::request(request::GET_BROKER_CLUSTER_ACL_INFO);
     let answer = cx.admin.raw(&broker.addr, request).await.ok()?;
-    // A broker that refuses the account, or has no access control, gets an empty digest. It then differs from any
+    // A broker that denies this request, or has no access control, gets an empty digest. It then differs from any
     // broker that returns a digest.
     match answer.code {
         response::SYSTEM_ERROR | response::NO_PERMISSION => Some(String::new()),

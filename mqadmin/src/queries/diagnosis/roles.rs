@@ -8,7 +8,7 @@ use crate::queries::overview::FilterServerState;
 pub(super) fn examine(state: &ClusterState) -> Vec<Finding> {
     let mut findings = disagreements(state);
     // Name servers are matched to nodes by address. That fails if this tool's `-n` and the nodes' `--peers` spell a
-    // host differently. Collect the lost nodes whose name server was not matched.
+    // host differently. These lost nodes should run a name server, but were matched to none.
     let mut unmatched_lost_nodes = causes::lost_nodes(state)
         .filter(|node| node.name_server_addr().is_some() && node.name_server.is_none());
     for server in &state.name_servers {
@@ -17,11 +17,10 @@ pub(super) fn examine(state: &ClusterState) -> Vec<Finding> {
                 .as_ref()
                 .is_some_and(|name_server| name_server.addr == server.addr)
         });
-        // Skip a matched name server if it answers or if its whole node is down, because the node's findings cover both
-        // cases. Also skip an unmatched name server that is unreachable, as long as an unmatched lost node is left to
-        // which it could belong.
         let is_reported_with_node = match node {
+            // The node's findings cover its name server if that answers, or if the whole node is down.
             Some(node) => server.brokers.is_ok() || !node.is_running(),
+            // Assume that each unmatched lost node accounts for one unreachable name server.
             None => server.state.is_unreachable() && unmatched_lost_nodes.next().is_some(),
         };
         if !is_reported_with_node {
@@ -48,7 +47,7 @@ fn name_server_findings(layout: Layout, server: &NameServer) -> Vec<Finding> {
             }
         };
         let why = match &server.state {
-            Health::Unreachable(first_error) => first_error,
+            Health::Unreachable(status_error) => status_error,
             _ => why,
         };
         return vec![finding(

@@ -3,8 +3,9 @@
 //! same at every look.
 //!
 //! A member's queues share its threads, so a still queue may only be waiting for its turn. A message is therefore
-//! reported only if two things hold. First, it has been in a handler throughout. Second, the message itself is at
-//! fault: no other queue is still, or the member finishes other messages.
+//! blamed only if two things hold. First, it has been in a handler for the time of `--stuck`. Second, the member
+//! finishes other messages, or has enough threads and no other still queue. If no message can be blamed, a member
+//! without progress gets a general finding.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,12 +27,12 @@ use crate::queries::progress::GroupProgress;
 
 /// The number of looks within the time of `--stuck`.
 const LOOKS: u32 = 10;
-/// A message may first be seen in a handler only at look N. The watch is then extended by N looks, so that the message
-/// gets the full time. This is the largest such N.
+/// The watch is extended by at most this many looks, so that a message that reaches a handler late still gets the full
+/// time.
 const EXTRA_LOOKS: u32 = LOOKS / 2;
 /// A message counts as stuck only once it has taken this many times as long as the handler usually does. Until then it
 /// is merely slow.
-const USUAL_TIMES: f64 = 2.0;
+const SLOWDOWN_FACTOR: f64 = 2.0;
 
 /// What the members have reported, by client id.
 pub(super) type MemberReports = BTreeMap<String, ConsumerRunningInfo>;
@@ -74,8 +75,7 @@ pub(super) fn queue_name(queue: &MessageQueue) -> String {
     format!("{}-{}-{}", queue.topic, queue.broker_name, queue.queue_id)
 }
 
-/// The queues in which a member has unfinished messages: waiting ones (`cached_msg_count`), or those in an ordered
-/// consumer's handler (`transaction_msg_count`).
+/// The queues in which a member has unfinished messages.
 fn queues_with_messages(
     info: &ConsumerRunningInfo,
 ) -> impl Iterator<Item = (&MessageQueue, &ProcessQueueInfo)> {
@@ -93,8 +93,8 @@ fn is_ordered(report: &ConsumerRunningInfo) -> bool {
     property(report, ConsumerRunningInfo::CONSUME_ORDERLY) == "true"
 }
 
-/// How many unfinished messages the member holds. Our client includes those in its handlers in `cached_msg_count`,
-/// while Java's ordered consumer counts them separately.
+/// How many unfinished messages the member holds. `transaction_msg_count` counts those in handlers. Unlike Java's
+/// ordered consumer, our client includes them in `cached_msg_count` too, so a sum would count them twice.
 fn held_count(queue: &ProcessQueueInfo) -> i64 {
     queue
         .cached_msg_count
@@ -102,8 +102,8 @@ fn held_count(queue: &ProcessQueueInfo) -> i64 {
         .into()
 }
 
-/// Whether the member has a thread for each message that it holds.
-fn has_idle_threads(report: &ConsumerRunningInfo) -> bool {
+/// Whether the member has a thread for each message that it holds, or for each queue if it consumes in order.
+fn has_enough_threads(report: &ConsumerRunningInfo) -> bool {
     let needed = queues_with_messages(report).map(|(_, queue)| {
         if is_ordered(report) {
             1
@@ -158,7 +158,7 @@ impl Watch {
             (self.last_report.mq_table.get(queue)).is_some_and(|before| has_returned(before, now))
         });
         let held = BTreeMap::from_iter(queues_with_messages(&report));
-        let has_idle_threads = has_idle_threads(&report);
+        let has_enough_threads = has_enough_threads(&report);
         self.still.retain(|queue, still| {
             let Some(&now) = held
                 .get(queue)
@@ -168,7 +168,9 @@ impl Watch {
             };
             // Handlers get a queue's messages in order. So if a handler has returned for this queue, its first message
             // has reached a handler too.
-            if has_idle_threads || now.transaction_msg_count > 0 || has_returned(&still.state, now)
+            if has_enough_threads
+                || now.transaction_msg_count > 0
+                || has_returned(&still.state, now)
             {
                 still.in_handler_since.get_or_insert(look);
             }
@@ -188,8 +190,8 @@ impl Watch {
     }
 
     /// Whether the member has finished later messages of a still queue. If so, it holds fewer messages than it has
-    /// pulled since the first unfinished one. `pulled_to` comes from `pull_offsets`. It must be read before the last
-    /// look, or later pulls would count as finished.
+    /// pulled since the first unfinished one. `pulled_to` has the offset of each queue's next pull. It must be read
+    /// before the last look, or later pulls would count as finished.
     fn has_overtaken(&self, pulled_to: &BTreeMap<MessageQueue, i64>) -> bool {
         // With a filter, the member also holds fewer messages than it has pulled, so only unfiltered topics count.
         let gets_all = |topic: &str| {
@@ -213,7 +215,7 @@ impl Watch {
             still
                 .in_handler_since
                 .is_some_and(|look| look <= EXTRA_LOOKS)
-                && usual_ms * USUAL_TIMES < time.as_millis() as f64
+                && usual_ms * SLOWDOWN_FACTOR < time.as_millis() as f64
         });
         Vec::from_iter(hanging.map(|(queue, still)| (queue, first_unfinished(&still.state))))
     }
@@ -257,7 +259,7 @@ async fn watch_member(
     }
     let hanging = watch.hanging(time);
     let is_message_at_fault = watch.is_active
-        || watch.still.len() == 1 && has_idle_threads(&watch.last_report)
+        || watch.still.len() == 1 && has_enough_threads(&watch.last_report)
         || watch.has_overtaken(&pulled_to);
     // A broadcasting member gets only the general finding below, because `group skip`, the remedy for a blocked queue,
     // cannot move it.
@@ -296,8 +298,8 @@ async fn watch_member(
 }
 
 /// Watches a group in receive mode. The broker cannot see handlers, and a job may take long by design. So a message is
-/// reported only if three things hold. It has waited for `--late`. It stays unacknowledged during the watch. At some
-/// look, it is its queue's only message in flight.
+/// reported only if it is older than `--late`, stays unacknowledged during the watch, and at some look is its queue's
+/// only message in flight.
 async fn watch_receivers(
     cx: &Context,
     group: &GroupProgress,
@@ -334,9 +336,10 @@ async fn watch_receivers(
             true
         });
     }
-    let is_only_one = still.len() == 1;
+    // If several queues are still, also require that the broker has moved on to later messages (`cursor`).
+    let is_only_still_queue = still.len() == 1;
     still.retain(|queue| {
-        queue.in_flight == 1 && (is_only_one || queue.cursor - queue.oldest_offset > 1)
+        queue.in_flight == 1 && (is_only_still_queue || queue.cursor - queue.oldest_offset > 1)
     });
     cx.map_concurrently(&still, |queue| {
         blocked_queue_finding(cx, &group.group, &queue.queue, queue.oldest_offset)

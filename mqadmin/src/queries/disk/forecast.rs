@@ -24,7 +24,7 @@ pub(crate) struct Forecast {
 }
 
 impl Forecast {
-    /// Reads a broker's runtime stats. `None` if they lack a required value.
+    /// `None` if the broker's runtime stats lack a required value.
     pub(crate) fn of(runtime: &BTreeMap<String, String>) -> Option<Self> {
         let number = |key: &str| runtime.get(key)?.parse::<u64>().ok();
         Some(Self {

@@ -23,8 +23,8 @@ pub(crate) enum Trend {
 pub(crate) struct Lag {
     /// Messages that are not consumed.
     pub(crate) messages: i64,
-    /// The part of `messages` that the group will still consume. Excludes topics from which it has unsubscribed, and
-    /// topics in which its filter drops all unconsumed messages.
+    /// The part of `messages` that the group will still consume. A topic does not count if the group has unsubscribed
+    /// from it, or if the group's filter drops all its unconsumed messages.
     pub(crate) waiting: i64,
     /// The age of the oldest waiting message. `None` if it is not known.
     pub(crate) oldest_age: Option<Duration>,
@@ -44,8 +44,8 @@ pub(crate) struct Lag {
 }
 
 impl Lag {
-    /// Adds the lag of one topic at one broker. `part.flow` has its rates, once the broker has observed the group for
-    /// some seconds.
+    /// Adds a *part*: the lag of one topic at one broker. `part.flow` has its rates, once the broker has observed the
+    /// group for some seconds.
     pub(super) fn add(&mut self, part: &TopicLag) {
         self.messages = self.messages.saturating_add(part.messages);
         self.queues += usize::try_from(part.queues).unwrap_or(0);
@@ -54,8 +54,7 @@ impl Lag {
         if let Some(flow) = part.flow.filter(|_| !part.is_unsubscribed) {
             *self.in_rate.get_or_insert(0.0) += flow.in_rate;
         }
-        // Count this part's messages as waiting, unless the group has unsubscribed or its filter drops them all. If the
-        // filter drops them all, the broker reports an age of exactly 0.
+        // `time_ms` is the age of the oldest unconsumed message that passes the filter. It is 0 only if none passes.
         if part.messages > 0 && !part.is_unsubscribed && part.time_ms != Some(0) {
             self.waiting = self.waiting.saturating_add(part.messages);
             self.has_deployed_filter |= part.has_deployed_filter;
@@ -64,8 +63,8 @@ impl Lag {
             let part_age = part
                 .time_ms
                 .map(|ms| Duration::from_millis(ms.unsigned_abs()));
-            // Keep the greatest age. An age of zero from earlier parts only means that nothing waited there. Discard
-            // that zero, so that the result is "unknown" if this part's age is unknown.
+            // Keep the greatest age. Zero only means that nothing has waited so far, so it must not win over an unknown
+            // age (`None`).
             self.oldest_age = self.oldest_age.filter(|time| !time.is_zero()).max(part_age);
         } else if self.waiting == 0 {
             self.oldest_age = Some(Duration::ZERO);
