@@ -150,8 +150,13 @@ fn a_fence_stops_sends_deliveries_and_timers_through_a_restart_until_it_is_undon
         is_refused(first.line("send T refused"), "this site is fenced");
         minimq_common::clock::Clock::system().now_ms() > due_ms + 1_000
     });
-    for line in ["consume T", "consume T -g G"] {
-        is_refused(first.line(line), "this site is fenced");
+    for line in ["consume T", "consume T -g G", "tail T"] {
+        let run = first.line(line);
+        assert!(
+            !run.err.contains("try:"),
+            "the remark has the remedy: {run:?}"
+        );
+        is_refused(run, "this site is fenced");
     }
     assert!(
         first

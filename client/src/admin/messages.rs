@@ -302,13 +302,7 @@ impl Admin {
             response::PULL_NOT_FOUND => PullStatus::NothingNew,
             response::PULL_RETRY_IMMEDIATELY => PullStatus::NothingMatches,
             response::PULL_OFFSET_MOVED => PullStatus::OffsetMoved,
-            code => {
-                return Err(Error::Refused {
-                    code,
-                    remark: answer.remark().to_owned(),
-                    addr,
-                });
-            }
+            _ => return Err(Error::refused(&addr, &answer)),
         };
         let offsets: PullMessageResponse = header_of(&addr, &answer)?;
         let mut messages = match status {

@@ -200,13 +200,7 @@ impl<'a> SendBack<'a> {
                     | response::FLUSH_DISK_TIMEOUT
                     | response::FLUSH_SLAVE_TIMEOUT
                     | response::SLAVE_NOT_AVAILABLE => return Ok(()),
-                    code => {
-                        last_error = Error::Refused {
-                            addr: addr.to_owned(),
-                            code,
-                            remark: answer.remark().to_owned(),
-                        };
-                    }
+                    _ => last_error = Error::refused(addr, &answer),
                 },
                 Err(error) => last_error = error.into(),
             }

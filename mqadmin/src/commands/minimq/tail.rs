@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::Args;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use minimq_client::admin::{Expression, PullRequest, PullStatus};
-use minimq_client::{Delivery, Error, MessageQueue};
+use minimq_client::{Delivery, Error, MessageQueue, RefusalKind};
 use minimq_protocol::name::TOOLS_CONSUMER_GROUP;
 
 use super::last_messages::newest;
@@ -52,10 +52,11 @@ struct TailArgs {
     max: Option<u64>,
 }
 
-/// Whether retrying cannot help, as with a syntax error in the expression. A refusal that is due to the broker's own
-/// state, such as a role change, has a `refusal_kind`. A refusal without a kind means that the request itself is wrong.
+/// Whether retrying cannot help. A refusal without a kind means that the request itself is wrong, as with a syntax
+/// error in the expression. A fence stays until an operator lifts it. Other states, such as a role change, pass.
 fn is_permanent(error: &Error) -> bool {
-    matches!(error, Error::Refused { .. }) && error.refusal_kind().is_none()
+    matches!(error, Error::Refused { .. })
+        && matches!(error.refusal_kind(), None | Some(RefusalKind::Fenced))
 }
 
 /// Returns the queue, the next offset, the messages, and the error if the pull failed.
