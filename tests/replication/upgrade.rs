@@ -57,10 +57,15 @@ async fn elect(client: &Client, name_servers: &str, broker: &Program, load: &Loa
         let member = members
             .find(|member| member.broker_address == broker.address)
             .unwrap();
-        admin
-            .elect_member(&leader, "b0", Some(member.broker_id), false)
-            .await
-            .unwrap();
+        // A master that has just handed over declines an election until its next heartbeat.
+        WAIT.until_async("the election is accepted", async || {
+            let election = admin.elect_member(&leader, "b0", Some(member.broker_id), false);
+            election
+                .await
+                .inspect_err(|error| println!("{error}"))
+                .is_ok()
+        })
+        .await;
     }
     load.goes_on(broker);
     in_sync(client, name_servers, 3).await;

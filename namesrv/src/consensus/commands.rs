@@ -174,7 +174,7 @@ pub(super) enum NotElected {
     IsMaster(i64),
     #[error(
         "the broker with brokerId={0} does not report to the name servers, or has brokerRole=SLAVE or a damaged \
-         journal, or lacks the users of its set"
+         journal, or lacks the users of its set. If it has just handed over, try again in a few seconds"
     )]
     Unavailable(i64),
     #[error(
