@@ -7,10 +7,10 @@ use std::fmt;
 /// An unknown code or name is not an error but [`Language::Unknown`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Language {
-    /// `JAVA`, code 0. Also used if a JSON header has none, and for [commands of this program](Language::SENT).
+    /// `JAVA`, code 0. Also used if a JSON header names no language, and for [mini-MQ's commands](Language::SENT).
     #[default]
     Java,
-    /// `CPP`, code 1. A request that resets these clients' offsets must list the offsets in an array.
+    /// `CPP`, code 1. A request to reset offsets gives these clients an array of offsets instead of a map.
     Cpp,
     /// `DOTNET`, code 2.
     Dotnet,

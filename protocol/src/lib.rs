@@ -20,8 +20,8 @@
 //! - An operator *deploys* a filter, a WebAssembly module, under a name and version. An *attachment* applies such a
 //!   filter, or an expression, to the messages that one group gets from one topic.
 //! - The *archive* is the bucket or folder to which a broker copies the messages that must outlive its commit log.
-//! - An *epoch* is the numbered term of one master. A *standby* is the copy of a broker set at a second site. When that
-//!   site takes over, the first is *fenced*: it serves only administrators.
+//! - An *epoch* is the numbered term of one master. A *standby* is the copy of a broker set at a second site. When the
+//!   standby takes over, the original site is *fenced*: it serves only administrators.
 //! - A broker's *runtime table* is its key-value answer to `GET_BROKER_RUNTIME_INFO`. The header field `bname` is the
 //!   name of the broker set for which a request is meant.
 //! - In RocketMQ's *unit mode*, a deployment is partitioned into named *units*.

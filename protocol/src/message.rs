@@ -5,7 +5,7 @@
 //! form: [`crate::batch`].
 //!
 //! A record has up to two checksums: RocketMQ's CRC of the body, and the *seal*, a checksum of the whole record that a
-//! mini-MQ broker appends to the properties. The `*_AT` constants are the byte positions of fields.
+//! mini-MQ broker appends to the properties.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -89,7 +89,7 @@ impl<B: AsRef<[u8]>> MessageView<B> {
         self.bytes()
     }
 
-    /// Bytes of the whole record.
+    /// The record's length in bytes.
     #[must_use]
     pub fn size(&self) -> usize {
         self.layout.size()

@@ -1,4 +1,4 @@
-//! The properties of a message (`MessageDecoder` of RocketMQ 4.9.8), and the reserved names.
+//! The properties of a message (`MessageDecoder` of RocketMQ 4.9.8), and the names of the system's properties.
 //!
 //! They are a text, `name 0x01 value 0x02 name 0x01 value …`, which is read in place without building a map.
 
@@ -13,9 +13,9 @@ pub const PAIR_SEPARATOR: u8 = 2;
 /// Longest properties text of a record, in bytes: its length is a signed 16-bit number.
 pub const MAX_PROPERTIES_LEN: usize = 32_767;
 
-/// Reserved property names.
+/// The names of the system's properties. Users may not set those that are listed in `RESERVED`.
 pub mod name {
-    /// Index keys separated by blanks.
+    /// The message's keys, separated by blanks.
     pub const KEYS: &str = "KEYS";
     pub const TAGS: &str = "TAGS";
     /// `true` or `false`: whether the broker waits for flush and replication before it answers.
@@ -84,9 +84,9 @@ pub mod name {
     pub const INNER_MULTI_DISPATCH: &str = "INNER_MULTI_DISPATCH";
     /// Offsets in the light queues, joined by `,`.
     pub const INNER_MULTI_QUEUE_OFFSET: &str = "INNER_MULTI_QUEUE_OFFSET";
-    /// Transaction id as clients keep it; not in the reserved list.
+    /// Transaction id as clients keep it.
     pub const TRANSACTION_ID: &str = "__transactionId__";
-    /// Delivery time as set by the clients of Alibaba Cloud's RocketMQ; not in the reserved list.
+    /// Delivery time as set by the clients of Alibaba Cloud's RocketMQ.
     pub const START_DELIVER_TIME: &str = "__STARTDELIVERTIME";
     /// The consumer's error text, carried by a retry or dead letter. A mini-MQ extension.
     pub const LAST_ERROR: &str = "LAST_ERROR";
@@ -108,11 +108,10 @@ pub mod name {
     pub const SHARDING_KEY: &str = "__SHARDINGKEY";
     /// The priority of a message: see [`priority_of`](super::priority_of).
     pub const PRIORITY: &str = "_SYS_MSG_PRIORITY_";
-    /// The checksum of a whole record. [`Properties`](super::Properties) skips it.
+    /// The seal, a checksum of the whole record. [`Properties`](super::Properties) skips it.
     pub const SEAL: &str = "__CRC32#";
 
-    /// Names that user properties cannot have. As in Java, the list does not contain [`TRAN_PREPARED_QUEUE_OFFSET`],
-    /// [`TRANSACTION_CHECK_TIMES`], [`CHECK_IMMUNITY_TIME_IN_SECONDS`] and [`INNER_MULTI_DISPATCH`].
+    /// Names that user properties cannot have. The list follows Java's, so it omits some of the names above.
     pub const RESERVED: [&str; 31] = [
         KEYS,
         TAGS,

@@ -39,10 +39,10 @@ pub enum RefusalKind {
     BodyTooLarge,
     /// A quota of the topic or the account is used up, and nothing was stored. The remark says how long to wait.
     Quota,
-    /// The topic has deduplication (`dedup.window`), and the broker is still reading its recent messages in order to
+    /// The topic has deduplication (`dedup.window`), and the broker is still reading the topic's recent messages to
     /// recognize duplicates. Try the same broker again.
     ReadingLog,
-    /// A proxy's client has given a wrong account or signature. This kind is not used for a missing right.
+    /// A proxy's client has given a wrong account or signature. A lack of permission is not of this kind.
     Unauthenticated,
     /// The site is closed, because a second site takes over. Connect to that site instead.
     Fenced,

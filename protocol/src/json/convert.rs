@@ -29,10 +29,9 @@ pub trait ToJson {
 }
 
 pub trait WriteKey {
-    /// Writes the key in the writer's flavour.
     fn write_key(&self, writer: &mut Writer);
 
-    /// Whether the key is a string. Entries with string keys are written on lines of their own.
+    /// Whether the key is a string. An indenting writer starts a new line only before such keys.
     fn is_text(&self) -> bool {
         false
     }

@@ -8,7 +8,7 @@
 use super::reader::Limits;
 use super::value::Value;
 
-/// Further references in one text stay unresolved.
+/// If a text has more references than this, the rest stay unresolved.
 const MAX_REFERENCES: usize = 10_000;
 
 /// Replaces the references in `root`, in the order of the text.

@@ -67,7 +67,7 @@ impl Writer {
         }
     }
 
-    /// Writes an array, including null items. If the writer indents, each item gets its own line, except for numbers.
+    /// Writes an array, including null items. An indenting writer gives each item a line, unless all are numbers.
     pub fn array<T: ToJson>(&mut self, items: &[T]) {
         let is_multiline = self.indented && !items.iter().all(ToJson::is_number);
         self.items(items.iter(), is_multiline);

@@ -28,7 +28,7 @@ pub enum Verdict<'a> {
     },
     /// A record with consistent lengths but wrong content. The next record starts after `size` bytes.
     Damaged {
-        /// Bytes of the record.
+        /// The record's length.
         size: usize,
         /// The record, if its fields can still be used. `None` if the topic or a port is invalid. Also `None` if the
         /// seal fails although the body is intact, because any other field may then be wrong.

@@ -6,7 +6,7 @@
 //! A broker without support for seals treats a seal as an ordinary property. When it writes a copy of a message (a
 //! retry, for example), the copy inherits a *stale* seal, which does not match its bytes. Normally that is harmless:
 //! such a broker drops the last 0x02 or appends more properties, so the stale seal is not recognised as a seal.
-//! `DEFERRED_MARKER` handles the one exception.
+//! The exception is a copy of a delayed, timed or half message: see `DEFERRED_MARKER`.
 
 use crc32fast::Hasher;
 
@@ -26,15 +26,16 @@ const FIXED_LEN: usize = SEAL_LEN - DIGITS;
 /// Three separators that precede the seal of a deferred message: a delayed, timed or half message. Property parsers
 /// skip them as empty pairs.
 ///
-/// When mini-MQ up to 0.1.4 delivers a deferred message or abandons its transaction, it copies the properties byte for
-/// byte, so the stale seal would make the copy look damaged. The marker shows that the seal was computed for the
-/// deferred original.
+/// When mini-MQ up to 0.1.4 delivers a deferred message or abandons its transaction, it writes a copy to another topic
+/// with exactly the same properties. The stale seal would make that copy look damaged. But the copy inherits this
+/// marker too, and the marker in that other topic shows that the seal is stale.
 ///
 /// Two separators would not be enough. An ordinary record has one before its seal, and a single flipped bit could turn
 /// the preceding byte into a second one.
 const DEFERRED_MARKER: [u8; 3] = [PAIR_SEPARATOR; 3];
-/// Room that a deferred message must have left after its seal. When mini-MQ 0.1.4 moves such a message to the end of
-/// the log, it appends a property. Without room for that property, the stale seal would stay last and look damaged.
+/// A deferred message is sealed only if it then stays this many bytes below the size limits. When mini-MQ 0.1.4 copies
+/// a message that is still waiting to the end of the log, it appends a property. If that property did not fit, the
+/// stale seal would stay last, and the copy would look damaged.
 const DEFERRED_RESERVE: usize = 32;
 
 /// Up to this length, hashing a body again is faster than combining its known hash with the hash of the bytes before
@@ -56,7 +57,7 @@ impl ChecksumStatus {
         let Some((before, found)) = record.stored_properties().split_last_chunk() else {
             return Self::Absent;
         };
-        // If fewer than half of the constant bytes match, these are ordinary properties, and the record need not be
+        // If fewer than half of the fixed bytes match, these are ordinary properties, and the record need not be
         // hashed.
         let fixed_bytes = matching_fixed_bytes(found);
         if fixed_bytes < FIXED_LEN / 2 {
@@ -74,8 +75,8 @@ impl ChecksumStatus {
         if *found == expected {
             Self::Valid
         } else if digits(found) == digits(&expected) || fixed_bytes == FIXED_LEN && !is_stale() {
-            // The record counts as damaged in two cases: the seal has the right digits but a wrong constant byte, or it
-            // is well-formed and not stale but has wrong digits.
+            // The record counts as damaged in two cases: the seal has the right digits but a wrong fixed byte, or it is
+            // well-formed and not stale but has wrong digits.
             Self::Mismatch
         } else {
             Self::Absent

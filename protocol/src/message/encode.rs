@@ -24,7 +24,7 @@ pub struct RecordFields<'a> {
     pub physical_offset: i64,
     /// The system flags. The encoder sets and clears the bits for IPv6 hosts.
     pub sys_flag: i32,
-    /// When the producer made it, ms since 1970.
+    /// When the producer created the message, ms since 1970.
     pub born_timestamp: i64,
     /// Address of the producer. An IPv4-mapped IPv6 address is not converted to IPv4, so it takes 20 bytes.
     pub born_host: SocketAddr,
@@ -36,8 +36,7 @@ pub struct RecordFields<'a> {
     pub reconsume_times: i32,
     /// For commit and rollback records, the commit-log offset of the half message; otherwise 0.
     pub prepared_transaction_offset: i64,
-    /// Checksum of `body`, see [`crate::crc::body_crc`]. The caller computes it in advance, so that no lock is held
-    /// meanwhile.
+    /// Checksum of `body`, see [`crate::crc::body_crc`]. The caller computes it in advance, before it takes a lock.
     pub body_crc: i32,
     /// Body as it is to be stored.
     pub body: &'a [u8],

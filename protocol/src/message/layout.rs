@@ -251,6 +251,7 @@ impl Layout {
         })
     }
 
+    /// Like `of`, but also checks the topic and the ports.
     #[inline]
     pub(crate) fn of_message(bytes: &[u8]) -> Result<Self, MessageError> {
         let layout = Self::of(bytes)?;

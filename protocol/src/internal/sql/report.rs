@@ -1,6 +1,7 @@
-//! The report on a where expression's mismatches, and on the properties that no message has. Mismatches with the same
-//! path, type and hint are counted as one *kind*. Filter servers send the report to brokers, and brokers to admin
-//! tools.
+//! Reports the likely mistakes in a where expression: values of the wrong type, and properties that no message has.
+//! Filter servers send the report to brokers, and brokers to admin tools.
+//!
+//! Mismatches are counted as one *kind* if they have the same path, the same type and the same suggested correction.
 
 use std::cmp::Reverse;
 
@@ -20,6 +21,7 @@ body! {
     pub struct MismatchCount: Standard {
         /// How to correct the expression.
         hint: String = "hint";
+        /// How many messages had this kind of mismatch.
         messages: i64 = "messages";
         /// A path or a property's name.
         path: String = "path";

@@ -1,4 +1,4 @@
-//! The runtime values of SQL expressions, and their comparisons.
+//! The runtime values of both SQL dialects: consumers' subscriptions and where expressions.
 
 use std::cmp::Ordering;
 
@@ -37,7 +37,7 @@ impl<'v> Value<'v> {
         }
     }
 
-    /// The fallback result of `=` for operands that [`Self::equals`] cannot compare. Here, `None` is SQL's unknown.
+    /// The result of `=` for operands that [`Self::equals`] cannot compare. `None` if the result is SQL's unknown.
     pub(super) fn equals_across_types(self, other: Self) -> Option<bool> {
         match (self, other) {
             (Self::Null, _) | (_, Self::Null) => None,

@@ -29,8 +29,9 @@ pub struct WhereExpression {
 }
 
 impl WhereExpression {
-    /// Compiles a new expression. Rejects backslash escapes in quoted names, because filter servers of release 0.1.5
-    /// would read the backslash literally.
+    /// Compiles a new expression. Rejects a quoted name that contains a JSON escape such as `\n`, because the
+    /// backslash would be read literally. Escapes cannot be decoded instead, since filter servers of release 0.1.5
+    /// would then read the same name differently.
     pub fn parse(text: &str) -> Result<Self, SelectorError> {
         let expression = Self::parse_attached(text)?;
         match expression.tree.escaped_name_at {
@@ -43,8 +44,8 @@ impl WhereExpression {
         }
     }
 
-    /// Compiles an expression that is already attached. Unlike `parse`, it allows a backslash in a quoted name and
-    /// reads it literally, since an earlier release may have accepted the expression.
+    /// Compiles an expression that is already attached. Unlike `parse`, it allows such escapes, since an earlier
+    /// release may have accepted the expression.
     pub fn parse_attached(text: &str) -> Result<Self, SelectorError> {
         if text.len() > MAX_WHERE_LENGTH {
             return Err(SelectorError::Semantic {

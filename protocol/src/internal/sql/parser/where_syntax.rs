@@ -1,5 +1,5 @@
-//! The syntax that only where expressions have: CAST, LENGTH, LIKE, and more general forms of IN and BETWEEN. These
-//! keywords are not reserved, so properties can have such names.
+//! Parses the syntax that a *where expression* has and a subscription lacks: CAST, LENGTH, LIKE, and more general forms
+//! of IN and BETWEEN. The additional keywords are not reserved, so properties can have such names.
 
 use super::{Expression, Function, Node, Parsed, Parser, Pattern, SelectorError, Token};
 
@@ -25,6 +25,7 @@ impl Parser<'_> {
         Ok(is_next)
     }
 
+    /// Refuses a comparison with `[*]` on both sides, or one between the result of CAST or LENGTH and another type.
     pub(super) fn check_comparable(&self, left: &Node, right: &Node) -> Result<(), SelectorError> {
         let (left, right) = (&left.expression, &right.expression);
         // With a wildcard on both sides, every pair of elements would have to be compared, which takes quadratic time.
@@ -44,6 +45,7 @@ impl Parser<'_> {
         Ok(())
     }
 
+    /// Checks the left side of CONTAINS, STARTSWITH or ENDSWITH.
     pub(super) fn check_searchable(&self, operand: &Node) -> Result<(), SelectorError> {
         if operand.expression.is_call() && operand.expression.is_number() {
             return Err(self.semantic_error("only a text can be searched, not a number"));
@@ -98,6 +100,7 @@ impl Parser<'_> {
         let mut child_depth = left.depth;
         self.enter_nesting()?;
         while values.is_empty() || self.take(&Token::Symbol(","))? {
+            // Each value is parsed like the right side of `=`.
             let value = self.equal_operand(&left)?;
             if value.expression.has_wildcard() {
                 return Err(
