@@ -70,7 +70,7 @@ impl ClusterBuilder {
         self
     }
 
-    /// Starts this many brokers instead of one.
+    /// Starts this many master brokers instead of one.
     #[must_use]
     pub fn brokers(mut self, brokers: usize) -> Self {
         self.brokers = brokers.max(1);
@@ -98,7 +98,7 @@ impl ClusterBuilder {
     /// defined once for all brokers. A [data folder](Self::data) keeps its catalog, even if a later start does not ask
     /// for one.
     ///
-    /// With access control the brokers need an account of their own, and the name servers check access too.
+    /// With access control, you must configure an account for the brokers, and the name servers check access too.
     #[must_use]
     pub fn catalog(self) -> Self {
         self.catalog_mode(CatalogMode::Required)

@@ -22,7 +22,8 @@ use crate::stream::{SocketOrPipe, Stream, set_reset_on_close};
 pub struct FrameBudget(Arc<Budgets>);
 
 impl FrameBudget {
-    /// `limit` applies separately to unwritten bytes and to partly received frames.
+    /// `limit` applies separately to unwritten bytes and to partly received frames. For the latter, it is raised to
+    /// at least the maximum size of a frame.
     pub fn new(limit: usize) -> Self {
         Self(Arc::new(Budgets {
             partial_frames: Budget::new(limit.max(MAX_FRAME_LEN)),

@@ -46,7 +46,7 @@ impl SharedOutbox {
     pub fn new(limit: usize) -> Self {
         Self(Arc::new(Budgets {
             // Exceeding the budget for partly received frames closes connections, so it is never set below its default,
-            // `begun_bytes_all`.
+            // `Limits::begun_bytes_all`.
             partial_frames: Budget::new(limit.max(Limits::default().begun_bytes_all)),
             queued: Budget::new(limit),
         }))

@@ -140,7 +140,8 @@ impl Latencies {
     }
 }
 
-/// Records the latencies of one read. Consecutive answers with the same key are added in one step.
+/// Records the latencies of one read, counted from when its handling begins. Consecutive answers with the same key
+/// share one latency, which ends when `flush` adds them to their histogram.
 #[derive(Debug)]
 pub(crate) struct LatencyRecorder {
     /// `None` if measuring is off.
@@ -203,6 +204,7 @@ impl LatencyRecorder {
     }
 }
 
+/// Records the latency of requests that are answered later than their read, singly or as a batch.
 #[derive(Debug)]
 pub(crate) struct DeferredLatency {
     latencies: Option<Arc<Latencies>>,

@@ -21,9 +21,9 @@ pub struct LocalServer {
 impl LocalServer {
     /// Registers a listening socket. `is_advertised` tests whether an address is one that the server advertises.
     ///
-    /// A server with access control passes its advertised IP address as `acl_ip`. If this machine has that address,
-    /// local clients dial it instead of loopback, so that they do not gain the permissions that access rules grant to
-    /// loopback addresses.
+    /// A server with access control passes its advertised IP address as `acl_ip`. If the socket listens on all
+    /// addresses, local clients dial `acl_ip` if this machine has it, and otherwise loopback. Loopback comes last
+    /// because access rules may grant it extra permissions.
     pub fn register(
         listening: SocketAddr,
         acl_ip: Option<IpAddr>,

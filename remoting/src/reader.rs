@@ -28,7 +28,7 @@ pub(crate) struct BudgetExhausted {
 
 pub(crate) struct Reader {
     buffer: BytesMut,
-    /// The pool's size class for the next buffer. It adapts to how much the peer sends at a time.
+    /// The size class of the next buffer from `buffer_pool`. It adapts to how much the peer sends at a time.
     size_class: usize,
     small_reads: u8,
     /// Length of the incomplete frame at the front of the buffer, as far as known.

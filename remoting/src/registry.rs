@@ -65,8 +65,8 @@ impl Registry {
             limits: self.limits.clone(),
             budgets: self.budgets.clone(),
             request_encoding: RequestEncoding::AsPeer,
-            // Servers do not limit how long a client is silent after a request: a healthy client may pause, or may not
-            // know the request. Dead clients are found by missing heartbeats and by the idle timeout.
+            // Servers do not limit how long a client is silent after a request: a healthy client may pause, or ignore
+            // an unknown request. Dead clients are found by missing heartbeats and by the idle timeout.
             dead_peer_timeout: None,
             signer: None,
             latencies: None,

@@ -34,7 +34,7 @@ pub trait Service: Send + Sync + 'static {
     /// [`request`](Self::request).
     ///
     /// The service may take only requests with a JSON header. It must answer them in
-    /// [`end_of_read`](Self::end_of_read), and first name their request code with [`Answers::answers_to`]. No frame is
+    /// [`end_of_read`](Self::end_of_read), after passing their request code to [`Answers::answers_to`]. No frame is
     /// offered while the connection has too many requests in flight.
     fn take_frame(&self, _session: &mut Self::Session, _frame: &Bytes) -> bool {
         false

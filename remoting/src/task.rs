@@ -39,7 +39,7 @@ use crate::service::Service;
 use crate::stream::set_reset_on_close;
 use crate::stream::{SocketOrPipe, uses_tls};
 
-/// After reading this many bytes without a pause, the task lets others on its thread run.
+/// After reading this many bytes without waiting, the task lets others on its thread run.
 const YIELD_AFTER_BYTES: usize = 512 << 10;
 /// When a connection ends, up to this many unread bytes are read and discarded.
 const MAX_DISCARDED_BYTES: usize = 1 << 20;
@@ -115,9 +115,8 @@ impl<S: Service> Task<S> {
     )]
     pub(crate) fn run(mut self) -> impl Future<Output = ()> {
         async move {
-            // On a server, make the kernel reset the connection if this process crashes. Only a reset makes the Java
-            // client of 4.9 give up its pulls before their timeout of 30 s. An orderly close turns this off again
-            // below.
+            // On a server, make the kernel reset the connection if this process crashes. Without a reset, the Java
+            // client of 4.9 would wait for its pulls until they time out after 30 s.
             set_reset_on_close(&self.io.stream, !self.connection.is_client());
             let mut session = self.service.open(&self.connection);
             // If the service panics, only this connection ends, and the service still learns of it.
@@ -230,7 +229,7 @@ impl<S: Service> Task<S> {
             } else if command.code == request::INTRODUCE_CLIENT
                 && frames + connection.shared.frames.load(Ordering::Relaxed) == 1
             {
-                // An introduction is valid only as the connection's first frame.
+                // A gateway may report its client's address only in the connection's first frame.
                 introduction::accept(&**service, &command, &mut answers);
             } else {
                 service.request(session, command, &mut answers);
@@ -299,13 +298,13 @@ impl Io {
                 }
                 self.take_outbox(connection);
             }
-            let exceeded_silence_limit = self.poll_deadlines(connection, cx);
+            let exceeded_dead_peer_timeout = self.poll_deadlines(connection, cx);
             if let Poll::Ready(Err(error)) = self.poll_write(connection, cx) {
                 return Poll::Ready(Err(io_close_reason(error)));
             }
             on_written();
             self.update_budget(connection);
-            if shared.draining.load(Ordering::Acquire) && self.is_done(connection) {
+            if shared.draining.load(Ordering::Acquire) && self.has_nothing_pending(connection) {
                 return Poll::Ready(Err(CloseReason::Shutdown));
             }
             if self.may_read(connection) {
@@ -313,7 +312,7 @@ impl Io {
                     Poll::Ready(result) => return Poll::Ready(result),
                     // Nothing has arrived. Only now may the peer be declared dead: if this process was suspended, its
                     // deadlines may have passed although answers were waiting in the socket.
-                    Poll::Pending => match exceeded_silence_limit {
+                    Poll::Pending => match exceeded_dead_peer_timeout {
                         Some(after) => return Poll::Ready(Err(CloseReason::Silent { after })),
                         None => self
                             .reader
@@ -352,8 +351,8 @@ impl Io {
         if connection.is_closed() {
             return Poll::Ready(Err(close_reason_of(connection)));
         }
-        // Expire calls, but ignore whether the peer seems dead: if it accepts no bytes, the write-stall timeout closes
-        // the connection.
+        // The dead-peer timeout is ignored here, because nothing is being read. If the peer accepts no bytes, the
+        // write-stall timeout closes the connection.
         self.poll_deadlines(connection, cx);
         let wrote = self.poll_write(connection, cx);
         on_written();
@@ -370,7 +369,7 @@ impl Io {
         }
     }
 
-    fn is_done(&self, connection: &Connection) -> bool {
+    fn has_nothing_pending(&self, connection: &Connection) -> bool {
         self.output.is_empty()
             && connection.in_flight() == 0
             && connection.calls() == 0
@@ -391,8 +390,7 @@ impl Io {
 
     fn update_budget(&mut self, connection: &Connection) {
         let unwritten = self.output.len();
-        // Store this even if the budget needs no update: `Connection::take_outbox` also writes this counter, so it may
-        // be stale.
+        // `Connection::take_outbox` also sets `shared.unwritten`, so it may be stale even if the budget is up to date.
         connection
             .shared
             .unwritten

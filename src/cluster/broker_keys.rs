@@ -114,8 +114,8 @@ impl ClusterBuilder {
         ]
     }
 
-    /// Returns the reason if the cluster ignores this key of the user's. A file or environment variable is often meant
-    /// for a standalone broker, and must not point this cluster at that broker's store or name servers.
+    /// Returns the reason if the cluster ignores a key that the user has set. The user's file or environment is often
+    /// meant for a standalone broker, and must not point this cluster at that broker's store or name servers.
     fn why_ignored(&self, key: &str, value: &str) -> Option<&'static str> {
         let is_loopback = |host: &str| {
             host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())

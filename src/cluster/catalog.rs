@@ -17,13 +17,14 @@ use crate::security::Security;
 
 /// Marks a data folder that has a catalog. Every later start then enables catalog storage in the name servers.
 const MARKER_FILE: &str = "has-catalog";
-/// How long the cluster's start waits for brokers to apply the catalog. It exceeds the default of the brokers' own
-/// limit, `catalogWaitMillis`. That limit alone is not enough, because the user can make it infinite.
+/// How long the cluster's start waits for brokers to apply the catalog. By default a broker stops waiting for the
+/// catalog sooner, but the user can make its wait (`catalogWaitMillis`) infinite.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Whether a start gives the cluster a catalog. A data folder that has one always keeps it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CatalogMode {
+    /// The start creates no catalog.
     IfPresent,
     /// A new data folder gets a catalog. If that is impossible, the start warns and goes on.
     InNewFolder,
@@ -54,6 +55,8 @@ pub(super) async fn wait_for_catch_up(brokers: impl IntoIterator<Item = &Running
 }
 
 impl ClusterBuilder {
+    /// Runs before any role starts. Decides whether the name servers keep a catalog, and if so, configures them for it
+    /// and marks the data folder.
     pub(super) fn prepare_catalog(
         &mut self,
         data: &DataFolder,
@@ -69,8 +72,8 @@ impl ClusterBuilder {
             )));
         }
         let is_required = has_catalog || self.catalog == CatalogMode::Required;
-        let is_default = self.catalog == CatalogMode::InNewFolder && data.is_new();
-        if !is_required && !is_default {
+        let is_wanted_for_new_folder = self.catalog == CatalogMode::InNewFolder && data.is_new();
+        if !is_required && !is_wanted_for_new_folder {
             return Ok(());
         }
         let earlier_name_servers = name_servers::count_raft_members(folder);
@@ -109,7 +112,7 @@ impl ClusterBuilder {
         marked.map_err(|source| DataError::Io { path, source }.into())
     }
 
-    /// Makes the masters members of a catalog, if the [`CatalogMode`] asks for that.
+    /// Runs after the brokers start. Makes the masters members of a catalog, if the [`CatalogMode`] asks for that.
     pub(super) async fn set_up_catalog(
         &self,
         name_servers: &str,
@@ -126,9 +129,9 @@ impl ClusterBuilder {
             return Ok(());
         }
         let Security { tls, account, .. } = self.security()?;
-        // `Outside` means that the master's settings do not come from the existing catalog. If it is the only master,
-        // it was restored from a backup. No other broker depends on the catalog, so let it join with its restored
-        // settings.
+        // A master is `Outside` if its settings do not come from the existing catalog. For a cluster's only master,
+        // this happens when its store is restored from a backup. It may join with the restored settings, because no
+        // other master depends on the catalog.
         let is_restored = self.catalog == CatalogMode::InNewFolder
             && self.brokers == 1
             && memberships == [CatalogMembership::Outside];

@@ -213,6 +213,7 @@ impl ClusterBuilder {
             let mut restart_requests = JoinSet::new();
             for (index, slot) in roles.brokers.iter().enumerate() {
                 if let Some(running) = slot.running() {
+                    // A broker asks for its restart by cancelling this token.
                     let restart_requested = running.broker.start_again.clone();
                     restart_requests.spawn(async move {
                         restart_requested.cancelled().await;

@@ -35,9 +35,11 @@ pub(super) struct Roles {
     name_server_ports: Vec<Arc<LocalServer>>,
     uses_elections: bool,
     pub(super) brokers: Vec<Slot<Running>>,
+    /// Lets the proxy reach the brokers through in-memory pipes.
     local_brokers: LocalBrokers,
     /// The host by which clients reach each broker.
     broker_hosts: Vec<String>,
+    /// For each broker, the settings of its filter servers.
     filter_settings: Vec<Settings>,
     /// The indexes in `brokers` of the masters, in the order of their names. They are recorded when the cluster has
     /// started.
@@ -77,8 +79,8 @@ impl Roles {
         }
     }
 
-    /// Fills `masters` and `slaves` from the brokers' actual roles. These can differ from the start order, because a
-    /// role set by `mqadmin electMaster` survives restarts.
+    /// Fills `masters` and `slaves` by asking each broker. The masters need not be the brokers that started first,
+    /// because a master chosen with `mqadmin electMaster` stays master after a restart.
     fn record_masters(&mut self) {
         let mut all: Vec<_> = self.running_brokers().enumerate().collect();
         all.sort_by_cached_key(|(_, running)| {
@@ -282,6 +284,7 @@ impl ClusterBuilder {
         index: usize,
         roles: &mut Roles,
     ) -> Result<(), ClusterError> {
+        // The main port is 0, because the broker has no earlier port to return to.
         let ports = (0, self.ports.metrics(Some(index)));
         let running = self.start_broker(folder, index, roles, ports).await?;
         let addresses = (running.local_addr(), running.metrics_addr());
@@ -324,6 +327,7 @@ impl ClusterBuilder {
         }
         let started = Broker::start_at(config, port, |_| {}).await;
         let running = started.map_err(|source| self.broker_start_error(index, source))?;
+        // The broker reports this to tools: it is hosted by `minimq`, and has no peer nodes.
         declare_deployment(&running, Deployment::default());
         roles.local_brokers.add(&running);
         Ok(running)
@@ -335,11 +339,12 @@ impl ClusterBuilder {
         roles: &Roles,
         (port, metrics_port): (u16, u16),
     ) -> Result<filter_servers::Running, ClusterError> {
-        let ports = (SocketAddr::new(self.host, port), metrics_port);
-        let address = SocketAddr::new(roles.internal_ip, roles.brokers[broker].address().port());
+        let listen = (SocketAddr::new(self.host, port), metrics_port);
+        let broker_address =
+            SocketAddr::new(roles.internal_ip, roles.brokers[broker].address().port());
         filter_servers::start(
-            ports,
-            address,
+            listen,
+            broker_address,
             &roles.broker_hosts[broker],
             self.settings_with(&roles.filter_settings[broker]),
         )

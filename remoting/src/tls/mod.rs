@@ -168,8 +168,8 @@ impl ServerTls {
 }
 
 impl ClientTls {
-    /// The settings for a server's outgoing connections, from its `tls.client` keys. Unset keys fall back to the
-    /// `tls.server` keys.
+    /// The settings for a server's outgoing connections, from its `tls.client` keys. If those name no certificate or
+    /// no trusted authorities, the ones of the `tls.server` keys are used.
     #[doc(hidden)]
     pub fn of_server(value: impl Fn(&str) -> Option<String>) -> Self {
         let (server, mut client) = (ServerTls::from_keys(&value), Self::from_keys(&value));

@@ -158,7 +158,7 @@ impl Acceptor {
 
 fn configure(settings: &ServerTls, is_grpc: bool) -> Result<Arc<Configs>, TlsError> {
     let (chain, key) = if settings.test_mode {
-        made_up()?
+        self_signed_certificate()?
     } else {
         from_files(settings)?
     };
@@ -205,14 +205,13 @@ fn from_files(settings: &ServerTls) -> Result<(Chain, PrivateKeyDer<'static>), T
 }
 
 #[cfg(not(feature = "generated-certificate"))]
-fn made_up() -> Result<(Chain, PrivateKeyDer<'static>), TlsError> {
+fn self_signed_certificate() -> Result<(Chain, PrivateKeyDer<'static>), TlsError> {
     let key = "tls.test.mode.enable";
     Err(TlsError::without(key, "generated-certificate"))
 }
 
-/// Generates the self-signed certificate of the test mode.
 #[cfg(feature = "generated-certificate")]
-fn made_up() -> Result<(Chain, PrivateKeyDer<'static>), TlsError> {
+fn self_signed_certificate() -> Result<(Chain, PrivateKeyDer<'static>), TlsError> {
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()])
         .map_err(|error| TlsError::unusable("certificate for the test mode", error))?;
     let key = PrivateKeyDer::try_from(made.signing_key.serialize_der())

@@ -1,5 +1,5 @@
 //! Certificate checks that rustls does not offer: accept any certificate (RocketMQ's test mode, or with
-//! authentication off), or verify the chain but not the host name. Signatures are always verified.
+//! authentication off), or verify the chain but not the host name. The handshake's signatures are always verified.
 
 use std::sync::Arc;
 
