@@ -7,9 +7,8 @@ pub use crate::commands::nouns::cluster_catalog::join_catalog;
 pub use crate::connection::credentials::password_in_file;
 use crate::console::Console;
 
-/// Starts the web console on the address `bind`, whereas [`Console::start_with`] and [`Console::start_with_login`] take
-/// only a port. `tls` has TLS settings as (key, value) pairs. With `needs_login`, visitors sign in with their own
-/// accounts, unless the console has one.
+/// Starts the web console on the address `bind`. `tls` has TLS settings as (key, value) pairs. With `needs_login`,
+/// visitors must sign in, unless the console is configured with an account of its own.
 ///
 /// # Errors
 /// One sentence that says why the console did not start.

@@ -21,8 +21,8 @@ pub fn verifies_clients(tls: &ServerTls) -> bool {
 /// Records the client address that the request names. Only the first introduction counts.
 ///
 /// Anyone may send this request without authentication. That is safe, because the claimed address is trusted only if
-/// the service trusts the sender as a gateway. An address from any other sender can only reduce the connection's
-/// permissions.
+/// the service trusts the sender as a gateway. Any other sender gains nothing, and loses the rights that IP white lists
+/// would give it.
 pub(crate) fn accept<S: Service>(service: &S, request: &Command, answers: &mut Answers<'_>) {
     let connection = answers.connection().clone();
     let client = request.ext.get(CLIENT_FIELD).unwrap_or_default();

@@ -8,8 +8,7 @@ use crate::explained::describe_code;
 /// The subscription that a filter belongs to. The filter can read the group and the class name.
 #[derive(Debug, Clone, Default)]
 pub struct FilterContext {
-    /// Topic of the subscription. A deployed filter gets it as the topic of a retried message. Otherwise filters get
-    /// the message's own topic.
+    /// Topic of the subscription. For a retried message, a deployed filter sees this topic instead of the retry topic.
     pub topic: Arc<str>,
     /// Consumer group.
     pub group: Arc<str>,

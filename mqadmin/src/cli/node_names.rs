@@ -14,8 +14,8 @@ pub(super) async fn broker_of_named_node(
     clusters: &ClusterInfo,
     name: &str,
 ) -> Option<String> {
-    // A node's name has a colon only if the node does not use the default port. The name is then the address of its
-    // name server.
+    // A node is named by its host, or by its name server's `host:port` if that port is not the default. If a broker set
+    // has the same name, the set is meant.
     let may_be_node = if name.contains(':') {
         cx.admin.name_servers().iter().any(|addr| addr == name)
     } else {
@@ -26,6 +26,7 @@ pub(super) async fn broker_of_named_node(
     }
     // Use a fresh context, so that a set that this search cannot reach is not reported as the command's failure.
     let state = ClusterState::read(&cx.fresh(), None).await.ok()?;
+    // Only brokers that run in `minimq node` have a `peer`.
     let mut nodes = state.nodes().filter(|node| node.peer.is_some());
     Some(nodes.find(|node| node.name() == name)?.addr().to_owned())
 }

@@ -8,7 +8,7 @@ use crate::connection::context::Context;
 use crate::output::text;
 
 /// The offset of the first message that a consumer has not finished, according to the consumer's own report on the
-/// queue. If it holds no such message, this is its committed offset.
+/// queue. It is never below the committed offset, which is also the result if the consumer holds no messages.
 pub(crate) fn first_unfinished(queue: &ProcessQueueInfo) -> i64 {
     // Ordered Java consumers report the messages in their handler (`transaction_*`) separately from the waiting ones
     // (`cached_*`).
@@ -22,8 +22,8 @@ pub(crate) fn first_unfinished(queue: &ProcessQueueInfo) -> i64 {
     let non_empty = counts_and_min_offsets
         .into_iter()
         .filter(|(count, _)| *count > 0);
-    let first = non_empty.map(|(_, first)| first);
-    let first = first.filter(|first| *first >= queue.commit_offset).min();
+    let offsets = non_empty.map(|(_, min_offset)| min_offset);
+    let first = offsets.filter(|at| *at >= queue.commit_offset).min();
     first.unwrap_or(queue.commit_offset)
 }
 

@@ -1,4 +1,4 @@
-//! The network and the disk of a member of the Raft group, which a simulation replaces.
+//! Lets a simulation replace the network and the disk of a name server.
 
 use std::sync::Arc;
 

@@ -24,6 +24,8 @@ impl State {
         }
     }
 
+    /// If `request` asks for fingerprints, adds those of the topic's brokers. A request for cluster information names
+    /// no topic, and gets those of all brokers.
     pub(super) fn add_fingerprints(&self, request: &Command, answer: Command) -> Command {
         if !request.ext.contains(FINGERPRINTS_FIELD) {
             return answer;

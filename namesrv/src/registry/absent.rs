@@ -10,12 +10,13 @@ use parking_lot::Mutex;
 /// (cluster name, broker set name).
 type SetName = (Arc<str>, Arc<str>);
 
-/// Maps each absent set to the time (ms) from which it counts as absent. `add` leaves the time `None`, and the next
-/// `expire` call fills it in.
+/// Maps each absent set to the time (ms) from which it counts as absent. `add` is not given the time, so it stores
+/// `None`, which the next `expire` call fills in.
 #[derive(Debug, Default)]
 pub(super) struct AbsentSets(Mutex<BTreeMap<SetName, Option<i64>>>);
 
 impl AbsentSets {
+    /// A set that is listed already has its time reset. A new one is ignored if `limit` sets are listed.
     pub(super) fn add(&self, set: SetName, limit: usize) {
         let mut sets = self.0.lock();
         sets.remove(&set);

@@ -19,7 +19,7 @@ body! {
         physic_offset: i64 = "physicOffset";
         /// Length of the record, bytes.
         physic_size: i32 = "physicSize";
-        /// The hash of the message's tag, or else the position of the extended entry in its file.
+        /// The position of the extended entry in its file if there is one, and otherwise the hash of the tag.
         tags_code: i64 = "tagsCode";
     }
 }

@@ -1,5 +1,5 @@
 //! JSON tables of consumer offsets and delay-level offsets, as sent to slaves and stored in files
-//! (`OffsetSerializeWrapper` of RocketMQ 4.9.8), and the event that reports a corrected offset.
+//! (`OffsetSerializeWrapper` of RocketMQ 4.9.8), and the event that reports a pull outside a queue's range.
 
 use super::{MessageQueue, body};
 use std::collections::BTreeMap;

@@ -10,7 +10,7 @@ body! {
         dropped: i64 = "dropped";
         /// What the quota applies to: `topic`, `group` or `account`.
         kind: String = "kind";
-        /// The allowed messages or bytes per second; for `log.bytes`, the allowed bytes in the log.
+        /// The allowed messages or bytes per second. If `quota` is `log.bytes`, the allowed bytes in the log.
         limit: i64 = "limit";
         /// Requests that the quota has refused or delayed since the broker started.
         limited: i64 = "limited";

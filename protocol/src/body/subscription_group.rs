@@ -11,9 +11,9 @@ body! {
         broker_id: i64 = "brokerId";
         /// Whether the group may consume in broadcast mode.
         consume_broadcast_enable: bool = "consumeBroadcastEnable", default true;
-        /// The group may consume at all.
+        /// Whether the group may consume at all.
         consume_enable: bool = "consumeEnable", default true;
-        /// The group may begin at the smallest offset.
+        /// Whether the group may begin at the smallest offset.
         consume_from_min_enable: bool = "consumeFromMinEnable", default true;
         /// The group's name.
         group_name: String = "groupName";

@@ -2,11 +2,9 @@
 
 use super::header;
 
-/// A filter server sets this field in its registration if it can run deployed filters (`LOAD_FILTER`,
-/// `JUDGE_MESSAGES`).
+/// A filter server sets this field in its registration if it can run deployed filters.
 pub const JUDGES: &str = "judges";
-/// A filter server may pull on behalf of a consumer group while using its own group name. This field of the pull
-/// request then names the consumer group.
+/// Names the consumer's group when a filter server pulls for a consumer under the server's own group name.
 pub const FOR_GROUP: &str = "forGroup";
 
 header! {

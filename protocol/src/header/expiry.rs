@@ -2,7 +2,8 @@
 
 use super::header;
 
-/// The field with the name server's wall clock (ms), in its answer to the registration of a mini-MQ broker.
+/// The field with the name server's wall clock (ms), in its answer to the registration of a mini-MQ broker. The broker
+/// checks its own clock against it.
 #[doc(hidden)]
 pub const NAME_SERVER_TIME: &str = "nameServerTime";
 

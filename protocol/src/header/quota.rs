@@ -8,9 +8,9 @@ pub const RETRY_AFTER_MS: &str = "retryAfterMs";
 /// makes a request on the client's behalf. That account's quotas then apply.
 pub const FOR_ACCOUNT: &str = "forAccount";
 
-/// A frame flag that keeps pipelined sends in order. If a quota refuses one send, the later sends already in flight
-/// could be stored before its retry. So the broker also refuses later sends with this flag from the same connection and
-/// producer group to the same queue, until a send has [`FLAG_RESUMES`]. RocketMQ ignores both flags.
+/// A frame flag on a send that is pipelined behind others. If a quota refuses one of those, this send must not be
+/// stored before the retry. So the broker refuses sends with this flag until one has [`FLAG_RESUMES`]. It does so
+/// separately for each connection, producer group and queue. RocketMQ ignores these two flags.
 pub const FLAG_FOLLOWS: i32 = 1 << 8;
 /// A frame flag on the first retry after a quota refusal: the producer has received all refusals, and resends from its
 /// oldest refused message.

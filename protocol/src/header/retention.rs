@@ -21,7 +21,7 @@ header! {
     /// Request `GET_ARCHIVE_STATUS` (31071).
     #[non_exhaustive]
     pub struct GetArchiveStatusRequest<'a> {
-        /// If set, reports only this topic, even if it has no topic-level retention time.
+        /// The topic to report. By default, all topics that have their own retention time are reported.
         topic: Option<&'a str> = b"topic",
     }
 

@@ -6,9 +6,8 @@ use crate::body::body;
 pub const FENCED: &str = "this site is fenced, because another one takes over: connect to that one. If none has, \
     `mqadmin cluster fence --undo` opens this one";
 
-/// The field of the answer that has the [`LogRange`]. The answer's body is the compressed list of the store's queues,
-/// as for `BEGIN_BACKUP`. That list is sent only if the log's start has moved or a topic was deleted since the
-/// standby's last list.
+/// The answer has its [`LogRange`] in this field. The body is the compressed list of the store's queues, as for
+/// `BEGIN_BACKUP`. The list is sent again only after the log's start has moved or a topic was deleted.
 pub const RANGE_FIELD: &str = "range";
 
 body! {
@@ -19,7 +18,7 @@ body! {
         deletions: i64 = "deletions";
         /// The log offset at which the standby's copy begins. `None` without a copy.
         first: Option<i64> = "first";
-        /// The [`LogRange::time`] of the newest answer whose range of the log is completely on the standby's disk.
+        /// The [`LogRange::time`] of the newest range that the standby has completely copied to its disk.
         time: Option<i64> = "time";
     }
 }
@@ -34,7 +33,7 @@ body! {
         cluster: String = "cluster";
         /// Changes whenever a topic is deleted.
         deletions: i64 = "deletions";
-        /// The end of the log. Everything before it is on disk, and no failover can remove that.
+        /// The end of the log. Everything before it is on disk, and survives any failover.
         end: i64 = "end";
         /// The size of each log file.
         file_size: i64 = "fileSize";

@@ -12,10 +12,10 @@ pub const MAX_KEPT: &str = "mostKept";
 /// Answer field: the filter never reads a message's body, not even its length. Later requests may omit the bodies.
 pub const IGNORES_BODIES: &str = "ignoresBodies";
 
-/// Request field: this is a dry run, which must neither count in the filter's stats nor cause the filter to be paused.
+/// Request field: this is a dry run, which must change neither the filter's stats nor its backoff after failures.
 ///
-/// `GET_DEPLOYED_FILTERS`, which normally lists a broker's filters, also accepts this field. If the field is present,
-/// the broker instead returns the verdict on the message record in the request's body.
+/// Tools set it in `GET_DEPLOYED_FILTERS`, with a group, a topic, and a record as the body. The broker then returns the
+/// verdict of that attachment on the record, instead of listing its filters.
 pub const DRY_RUN: &str = "trial";
 
 /// Field of the broker's answer to a dry run: whether the filter keeps the message. Absent if the filter fails.

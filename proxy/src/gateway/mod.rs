@@ -1,5 +1,5 @@
 //! The gateway relays classic clients through the proxy's port. Each gateway serves one broker set, and each client
-//! gets its own connections to the servers. Those servers receive the client's frames unchanged, and do all access
+//! gets its own connections to the cluster's servers. They receive the client's frames unchanged, and do all access
 //! control.
 //!
 //! Begin with `relay`, the loop for one client. Its *upstream* servers are the master, a filter server and the name

@@ -2,7 +2,7 @@
 //! `docs/develop/http.md` their use.
 //!
 //! A request is converted to the request message of the equivalent gRPC call, and passed to the same handlers in
-//! `calls`. So routing, failover, limits and draining work as for the SDKs. Start reading at `dispatch`.
+//! `calls`. So routing, failover, limits and shutdown work as for the SDKs. Start reading at `dispatch`.
 
 mod body;
 pub(crate) mod caller;

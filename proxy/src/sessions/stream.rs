@@ -19,17 +19,14 @@ pub(crate) struct TelemetrySender {
 
 impl TelemetrySender {
     /// Before sending, waits for room if clients have left too many response bytes unread, on this connection or in the
-    /// whole proxy. It checks for room every `poll_interval`. The caller does not read from the client's stream during
-    /// that wait.
-    ///
-    /// A stream's first command does not wait if it is small.
+    /// whole proxy. The wait also keeps the caller from reading more of the client's commands.
     pub(crate) async fn send(
         &self,
         command: &TelemetryCommand,
         is_first_on_stream: bool,
         poll_interval: Duration,
     ) {
-        // A small first command passes `check_room_for` even if there is no room, and so skips the wait.
+        // A small first command skips the wait, so that a new client can start: `check_room_for` always allows it.
         if !is_first_on_stream
             || self
                 .responses

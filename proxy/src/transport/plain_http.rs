@@ -18,14 +18,16 @@ pub(super) fn answer(
     request: Request<Incoming>,
 ) -> BoxFuture<'static, Result<Response<Full<Bytes>>, Infallible>> {
     Box::pin(async move {
-        let is_operation = request.method() == http::Method::POST;
+        // Only POST requests reach a broker, so only their success shows that the client has a permission.
+        let is_post = request.method() == http::Method::POST;
         let answer = match connection.open_call() {
             Ok(_call) => handle_request(&connection.shared, connection.peer, request).await,
             Err(reason) => Answer::before_routing(Error::new(ErrorName::TooManyRequests, reason)),
         };
         match answer.response.status() {
-            StatusCode::OK if is_operation => connection.admit_http(),
+            StatusCode::OK if is_post => connection.admit_http(),
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
+                // Tells the connection's task, which may then close it if the proxy is at its connection limit.
                 connection.shared.clients.refused.notify_one();
             }
             _ => {}
@@ -36,6 +38,7 @@ pub(super) fn answer(
     })
 }
 
+/// Counts the answer in the metrics.
 pub(super) fn count(connection: &Connection, answer: Answer) -> Response<Vec<u8>> {
     let status = answer.response.status().as_u16();
     connection.proxy.counts.add(answer.operation, status.into());

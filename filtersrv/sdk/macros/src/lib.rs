@@ -1,5 +1,5 @@
-//! The attributes `#[filter]` and `#[init]` of the filter SDK. They leave the function unchanged, and add the export
-//! that a filter server calls if the target is WebAssembly.
+//! The attributes `#[filter]` and `#[init]` of the filter SDK. They leave the function unchanged. If the target is
+//! WebAssembly, they add the export that a filter server calls.
 #![forbid(unsafe_code)]
 
 use proc_macro::{TokenStream, TokenTree};

@@ -19,6 +19,7 @@ pub(super) async fn newest(
 ) -> Result<Found<Delivery>, Failure> {
     let max_matches =
         check_range(count, &(1..=MAX_LAST)).map_err(|error| error.for_option("--last"))?;
+    // A search goes from new to old. It ends after `max` matches, or after examining `limit` messages.
     let search = Search {
         queues: &readable_queues(cx, topic).await?,
         selection,

@@ -1,5 +1,5 @@
-//! Finds consumer groups that are missing at a master which hosts one of their topics. The group does not consume the
-//! messages at that master.
+//! Finds consumer groups that are missing at a master although it hosts a topic that they read. Such a group does not
+//! consume the messages at that master.
 
 use super::{Finding, Master, Severity, finding};
 use crate::output::text;

@@ -1,4 +1,4 @@
-//! The catalog's entries for users and accounts.
+//! The catalog's entries for access control and for the quotas of accounts.
 
 use std::collections::BTreeSet;
 
@@ -23,8 +23,8 @@ setting! {
 }
 
 setting! {
-    /// A counter of user deletions. The catalog records the revision at which each entry last changed, so this entry
-    /// shows when a user was last deleted.
+    /// A counter of user deletions. The highest revision among the user entries and this one tells when the users last
+    /// changed. Without it a deletion would go unnoticed, because it leaves no entry.
     pub struct UserDeletions: UserDeletions {
         count: i64 = "count";
     }

@@ -1,6 +1,6 @@
 //! Size limits and compile errors of SQL expressions.
 
-/// Longest selector accepted, in bytes.
+/// Longest expression accepted, in bytes.
 pub const MAX_LENGTH: usize = 64 * 1024;
 /// Deepest nesting accepted: parentheses, unary operators and chains of comparisons.
 pub const MAX_DEPTH: usize = 512;
@@ -27,7 +27,7 @@ pub enum SelectorError {
         /// Byte offset of its start.
         at: usize,
     },
-    /// A number that RocketMQ's Java parser also refuses: one that is too large, or a float that evaluates to zero.
+    /// A number that RocketMQ's Java parser also refuses: one that is too large, or a float that is zero, even `0.0`.
     #[error("number {text} at byte {at} is out of range")]
     Number {
         text: String,
