@@ -252,8 +252,8 @@ impl DeferredAnswers {
     }
 
     fn track_answer(&mut self, to: RequestId, code: i32) {
-        // Count the request as in flight, unless `promise` already has. Only the total matters, so any answer may use
-        // up any promise.
+        // Count the request as in flight, unless `promise` already has. The connection keeps only a count, so it does
+        // not matter which request was promised.
         match self.promised {
             0 => self.connection.begin_in_flight(1),
             _ => self.promised -= 1,

@@ -44,8 +44,8 @@ pub(crate) fn recycle(mut buffer: BytesMut) {
     if buffer.capacity() > 2 * CLASSES[LARGEST_CLASS].0 {
         return;
     }
-    // `try_reclaim` recovers the space of frames that were split off. That may raise the capacity, so the check above
-    // is repeated before the buffer is pooled.
+    // `try_reclaim` recovers the space of frames that were split off and dropped. That may raise the capacity, so the
+    // check above is repeated before the buffer is pooled.
     for class in (0..CLASSES.len()).rev() {
         let (size, max_pooled) = CLASSES[class];
         if buffer.try_reclaim(size) {

@@ -7,8 +7,8 @@
 //!
 //! This module also detects a dead peer. Silence alone does not prove that a peer is dead, since the peer may have
 //! nothing to answer yet. Nor does a timeout, since one request may just be slow. So a peer is dead only if a call has
-//! timed out and nothing at all has arrived for a given time. Idle time does not count: if the last bytes came at 0 s
-//! and the next call began at 60 s, the silence is measured from 60 s.
+//! timed out and nothing at all has arrived for the *dead-peer timeout*. Idle time does not count: if the last bytes
+//! came at 0 s and the next call began at 60 s, the silence is measured from 60 s.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::task::{Context, Poll, Waker};
@@ -41,13 +41,13 @@ struct Call {
 #[derive(Clone, Copy)]
 pub(crate) struct CallDeadline {
     deadline: Instant,
+    /// The timeout and the request's code are kept for the error message.
     pub(crate) timeout: Duration,
     pub(crate) code: i32,
 }
 
 /// A hash table whose size is a power of two; the low bits of a call's opaque select its slot. Opaques are consecutive,
-/// so a new call finds its slot occupied only if an old call still waits there. The new call then takes the next
-/// opaque.
+/// so collisions are rare. If an old call still occupies the slot, the new call takes the next opaque.
 #[derive(Default)]
 struct Table {
     slots: Vec<Option<Call>>,
@@ -55,10 +55,10 @@ struct Table {
     /// Calls without an outcome.
     waiting: usize,
     last_opaque: i32,
-    /// When the first call after the last received bytes began, in microseconds after `Calls::base`.
+    /// When the wait for the peer began. A new call resets it if bytes have arrived since. This time and `silent_since`
+    /// are microseconds after `Calls::base`.
     unanswered_since: u64,
-    /// Set when a call has timed out: the time from which the peer's silence is measured, in microseconds after
-    /// `Calls::base`.
+    /// The start of the silence that counts towards the dead-peer timeout. `None` until a call times out.
     silent_since: Option<u64>,
     close_reason: Option<CloseReason>,
 }
@@ -257,8 +257,8 @@ impl Calls {
             for answer in answers.drain(..) {
                 match table.end(answer.opaque, Ok(answer)) {
                     Ok(waker) => wakers.extend(waker),
-                    // `end` hands back the outcome that it was given, so the last arm cannot occur.
                     Err(Ok(answer)) => stray(&answer),
+                    // This cannot occur: `end` hands back the `Ok` that it was given.
                     Err(Err(_)) => {}
                 }
             }
@@ -276,7 +276,7 @@ impl Calls {
         self.last_received.store(now, Ordering::Relaxed);
     }
 
-    /// When to call `expire_calls`; `None` if no call waits.
+    /// When to call `expire_calls`. `None` if there is nothing to check.
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
         match self.next_timeout_check.load(Ordering::Acquire) {
             NEVER => None,
@@ -284,11 +284,10 @@ impl Calls {
         }
     }
 
-    /// Fails the calls whose deadline has passed. Returns true if the peer must be considered dead. `silence` is the
-    /// dead-peer timeout.
+    /// Fails the calls whose deadline has passed. Returns true if the peer must be considered dead.
     pub(crate) fn expire_calls(
         &self,
-        silence: Option<Duration>,
+        dead_peer_timeout: Option<Duration>,
         mut error: impl FnMut(&CallDeadline) -> CallError,
     ) -> bool {
         let now = Instant::now() + TIMER_GRANULARITY;
@@ -314,9 +313,12 @@ impl Calls {
             let still_silent = table.silent_since.filter(|since| last_received <= *since);
             let newly_silent = (ended > 0).then(|| table.unanswered_since.max(last_received));
             table.silent_since = still_silent.or(newly_silent);
-            let dead_at = table.silent_since.zip(silence).map(|(since, silence)| {
-                since.saturating_add(u64::try_from(silence.as_micros()).unwrap_or(NEVER))
-            });
+            let dead_at = table
+                .silent_since
+                .zip(dead_peer_timeout)
+                .map(|(since, limit)| {
+                    since.saturating_add(u64::try_from(limit.as_micros()).unwrap_or(NEVER))
+                });
             let dead = dead_at.is_some_and(|dead_at| dead_at <= self.micros_since_base(now));
             // If the peer is silent but not yet dead, the timer must also fire when the silence reaches its limit.
             let next_check = next_check.min(dead_at.filter(|_| !dead).unwrap_or(NEVER));

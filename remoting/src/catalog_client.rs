@@ -81,7 +81,7 @@ pub struct CatalogClient {
 #[derive(Clone)]
 struct Leader {
     address: String,
-    /// Identifies the leader, because one name server may have several addresses.
+    /// Leaders are compared by this id, because one name server may have several addresses.
     id: Option<String>,
 }
 

@@ -34,9 +34,9 @@ pub struct ClientConfig {
     /// The backoff after a failed attempt to connect. It doubles after each further failure.
     pub backoff_min: Duration,
     pub backoff_max: Duration,
-    /// The dead-peer timeout: the connection is closed when a call times out and the peer has sent nothing for this
-    /// long after a request. Must exceed a broker's long-poll time, and the longest time for which a broker may be
-    /// busy.
+    /// The dead-peer timeout: the connection is closed once a call has timed out and the peer has sent nothing for this
+    /// long. Idle time does not count. Must exceed a broker's long-poll time, and the longest time for which a broker
+    /// may be busy.
     pub silence: Duration,
     /// Encoding of all requests; `None`: each request states its own.
     pub serialize: Option<SerializeType>,
@@ -71,10 +71,10 @@ struct Inner {
     registry: Arc<Registry>,
     /// `None` if TLS is off.
     tls_connector: Option<Connector>,
-    /// Opens a pipe to a server in this process. Tried before TCP.
+    /// Returns a pipe if the address belongs to a server in this process. Tried before TCP.
     dialer: Option<Dialer>,
-    /// If set, it opens all connections, for example to lead them through a gateway. It reaches each address through
-    /// `Client::dial`.
+    /// A hook that chooses where to connect for an address, for example to a gateway. `Client::open` calls the hook,
+    /// which calls `Client::dial` to make the connection. Without a hook, `open` calls `dial` itself.
     opener: OnceLock<Box<dyn Opener>>,
     peers: DashMap<Arc<str>, Arc<Peer>>,
 }
@@ -106,7 +106,7 @@ pub(crate) struct DnsLookups(HashMap<Arc<str>, DnsLookup>);
 struct DnsLookup(Option<JoinHandle<(std::io::Result<Vec<SocketAddr>>, Instant)>>);
 
 impl DnsLookup {
-    /// How long the result of an abandoned lookup stays usable.
+    /// How long a result stays usable for the next attempt, if the attempt that started the lookup has timed out.
     const MAX_RESULT_AGE: Duration = Duration::from_secs(5);
 
     async fn resolve(&mut self, addr: &Arc<str>) -> std::io::Result<Vec<SocketAddr>> {
@@ -283,7 +283,7 @@ impl Client {
     ) -> Result<Connection, Arc<str>> {
         let addr: Arc<str> = addr.into();
         let lookup = lookups.0.entry(addr.clone()).or_default();
-        self.inner.establish(&addr, lookup).await
+        self.inner.connect_and_spawn_task(&addr, lookup).await
     }
 
     pub(crate) fn connect_timeout(&self) -> Duration {
@@ -378,14 +378,15 @@ impl Inner {
         })
     }
 
-    fn local_address(&self, addr: &str) -> Option<SocketAddr> {
+    /// If a server of this process advertises `addr`, returns the address on which that server listens.
+    fn listening_address(&self, addr: &str) -> Option<SocketAddr> {
         match self.opener.get() {
             Some(opener) if !opener.uses_local_addresses() => None,
             _ => local_address(addr),
         }
     }
 
-    async fn establish(
+    async fn connect_and_spawn_task(
         &self,
         addr: &Arc<str>,
         lookup: &mut DnsLookup,
@@ -399,8 +400,8 @@ impl Inner {
                     in_memory::PLACEHOLDER_ADDRESS,
                 ));
             }
-            let stream = match self.local_address(addr) {
-                Some(local) => TcpStream::connect(local).await?,
+            let stream = match self.listening_address(addr) {
+                Some(listening) => TcpStream::connect(listening).await?,
                 None => TcpStream::connect(&*lookup.resolve(addr).await?).await?,
             };
             stream.set_nodelay(true)?;

@@ -1,5 +1,5 @@
-//! [`Connection`]: a handle that queues frames, sends requests to the peer, and closes the connection. Handles put
-//! frames in the connection's outbox.
+//! [`Connection`]: a handle that queues frames, sends requests to the peer, and closes the connection. In this file,
+//! *the task* is the connection's own task, which shares its state with the handles.
 
 use std::future::poll_fn;
 use std::net::SocketAddr;
@@ -49,8 +49,7 @@ pub(crate) struct ConnectionParams {
     pub(crate) limits: Arc<Limits>,
     pub(crate) budgets: Arc<Budgets>,
     pub(crate) request_encoding: RequestEncoding,
-    /// A peer that sends nothing for this long after a request is considered dead. On the server side this is `None`,
-    /// which means no limit.
+    /// The value of `ClientConfig::silence`, or `None` on the server side, which has no such timeout.
     pub(crate) dead_peer_timeout: Option<Duration>,
     pub(crate) signer: Option<Arc<dyn RequestSigner>>,
     pub(crate) latencies: Option<Arc<Latencies>>,
@@ -58,7 +57,7 @@ pub(crate) struct ConnectionParams {
     pub(crate) requires_certificate: bool,
 }
 
-/// The client behind a gateway, as the gateway has reported it (see `introduction`).
+/// The client behind a gateway, as the gateway has reported it (see `introduction.rs`).
 pub(crate) struct GatewayClient {
     pub(crate) address: SocketAddr,
     /// Whether this server trusts the gateway that has reported the address.
@@ -74,7 +73,7 @@ pub struct Connection {
 pub(crate) struct Shared {
     params: ConnectionParams,
     pub(crate) gateway_client: OnceLock<GatewayClient>,
-    /// Frames queued by other tasks. Lock it before `close_reason`, and never together with `calls`.
+    /// Lock this before `close_reason`, and never together with `calls`.
     outbox: Mutex<FrameBuffer>,
     /// The number of bytes in the task's own write buffer. They wait to be written, but are not in the outbox.
     pub(crate) unwritten: AtomicUsize,
@@ -92,6 +91,7 @@ pub(crate) struct Shared {
     /// Whether a frame has arrived only in part.
     pub(crate) has_partial_frame: AtomicBool,
     pub(crate) secure: AtomicBool,
+    /// The `SerializeType` of the peer's last request.
     peer_serialize: AtomicU8,
     pub(crate) calls: Calls,
     /// Set once a close was requested or the task is ending. No more frames are accepted.
@@ -230,8 +230,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Must be called with the outbox locked, so that no frame is queued on a closed connection and left behind. The
-    /// task sets `closing` before it empties the outbox for the last time.
+    /// Must be called with the outbox locked. A closing task first sets `closing`, and then empties the outbox for the
+    /// last time. The lock thus ensures that no frame is queued after that and left behind.
     fn check_capacity(
         &self,
         outbox_bytes: usize,
@@ -489,6 +489,7 @@ impl Connection {
         }
     }
 
+    /// Moves the outbox to the task's write buffer, and returns the number of bytes moved.
     pub(crate) fn take_outbox(&self, writing: &mut FrameBuffer) -> usize {
         let mut outbox = self.shared.outbox.lock();
         let bytes = outbox.len();

@@ -48,7 +48,7 @@ pub enum CloseReason {
         /// The limit for all connections together.
         limit: usize,
     },
-    /// The connection's outbox (its queue of bytes to write) exceeded its limit.
+    /// The connection's outbox exceeded its limit.
     #[error("{queued} bytes wait for the peer, {limit} are allowed")]
     OutboxFull {
         /// Bytes that waited.
@@ -101,7 +101,7 @@ pub enum SendError {
         /// Bytes that may wait.
         limit: usize,
     },
-    /// Too much waits to be written to all peers together.
+    /// Too much waits to be written to all peers together, and some of it is for this peer.
     #[error(
         "{queued} bytes wait for all peers together, {limit} are allowed; some already wait for {peer}"
     )]

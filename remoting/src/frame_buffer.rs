@@ -1,5 +1,5 @@
-//! A queue of outgoing frames for vectored writes. The *head* of each frame (length prefix and header) is encoded into
-//! a shared buffer, and large bodies are referenced without copying.
+//! A queue of outgoing frames for vectored writes. The *heads* of the frames (length prefix and header) are encoded one
+//! after another into a buffer, and large bodies are referenced without copying.
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
@@ -15,8 +15,8 @@ use crate::buffer_pool;
 const COPY_BELOW: usize = 2048;
 pub(crate) const MAX_SLICES: usize = 128;
 
-/// When the buffer of heads runs out of room, it is reallocated if it holds at most this many bytes. Otherwise a new
-/// buffer is started.
+/// When `FrameBuffer::heads` runs out of room, it grows only if it holds at most this many bytes, because growing
+/// copies them. Otherwise a new buffer is started.
 const MAX_GROWABLE_LEN: usize = buffer_pool::size_of_class(buffer_pool::SMALLEST_CLASS) / 2;
 const TYPICAL_HEAD_LEN: usize = 768;
 

@@ -23,8 +23,8 @@ use crate::wire::status::{Refusal, Result};
 
 /// Caps the queue count in a name server's answer, to bound memory.
 const MAX_QUEUES: i32 = 65_536;
-/// Even an unused route is refreshed after this many `route_refresh` intervals, because `mqadmin topic resize` relies
-/// on all clients having the new route within 35 s.
+/// Even an unused route is refreshed after this many `route_refresh` intervals (of 5 s). `mqadmin topic resize` waits
+/// 35 s, and then assumes that all clients have the new route.
 const IDLE_PERIODS: u32 = 4;
 const DEFAULT_CLUSTER: &str = "DefaultCluster";
 
@@ -102,8 +102,8 @@ impl Route {
 
 #[derive(Default)]
 struct CachedTopic {
-    /// The route, and when a call last caused it to be fetched. `maintain` evicts the route as unused once that time is
-    /// `route_retention` ago.
+    /// The route and its `last_used` time. That time is approximate: it advances only when a call asks for a fetch.
+    /// `maintain` evicts a route that has been unused for `route_retention`.
     cached: Mutex<Option<(Arc<Route>, Instant)>>,
     /// Locked during a fetch. After a success, it holds the time at which that fetch began. After a failure, it holds
     /// the time of the failure and the error.
@@ -119,6 +119,7 @@ pub(crate) struct Routes {
     /// The index of the name server to ask first: normally the one that answered last.
     preferred_name_server: AtomicUsize,
     topics: RwLock<HashMap<String, Arc<CachedTopic>>>,
+    /// When the broker at each address last failed.
     suspects: RwLock<HashMap<Arc<str>, Instant>>,
 }
 
@@ -147,9 +148,9 @@ impl Routes {
     pub(crate) fn cached(self: &Arc<Self>, name: &str) -> Option<Arc<Route>> {
         let topic = self.topics.read().get(name)?.clone();
         let mut cached = topic.cached.lock();
-        let (route, requested_at) = cached.as_mut()?;
-        if requested_at.elapsed() >= self.timings.route_refresh {
-            *requested_at = Instant::now();
+        let (route, last_used) = cached.as_mut()?;
+        if last_used.elapsed() >= self.timings.route_refresh {
+            *last_used = Instant::now();
             self.refresh_in_background(name);
         }
         Some(route.clone())
@@ -161,8 +162,8 @@ impl Routes {
         tokio::spawn(async move { routes.fetch(&name, routes.timings.shared_fetch).await });
     }
 
-    /// Fetches the route, unless the cached one is younger than `max_age`. Falls back to the cached route if no name
-    /// server answers.
+    /// Fetches the route, unless it is cached and the last attempt to fetch it is younger than `max_age`. Falls back to
+    /// the cached route if no name server answers.
     pub(crate) async fn fetch(&self, name: &str, max_age: Duration) -> Result<Arc<Route>> {
         let topic = self
             .topics
@@ -171,8 +172,8 @@ impl Routes {
             .or_default()
             .clone();
         let route = self.refresh(name, &topic, max_age).await?;
-        if let Some((_, requested_at)) = &mut *topic.cached.lock() {
-            *requested_at = Instant::now();
+        if let Some((_, last_used)) = &mut *topic.cached.lock() {
+            *last_used = Instant::now();
         }
         Ok(route)
     }
@@ -201,20 +202,20 @@ impl Routes {
         {
             return cached_route.ok_or_else(|| refusal.clone());
         }
-        let requested_at = Instant::now();
+        let fetch_began = Instant::now();
         let fetched = self
             .fetch_merged_route(name, cached_route.as_deref())
             .await
             .map(Arc::new);
         *last_fetch = Some(match &fetched {
-            Ok(_) => (requested_at, None),
+            Ok(_) => (fetch_began, None),
             Err(refusal) => (Instant::now(), Some(refusal.clone())),
         });
         let route = fetched.or_else(|refusal| cached_route.ok_or(refusal))?;
         let mut cached = topic.cached.lock();
         let last_used = cached
             .as_ref()
-            .map_or(requested_at, |(_, last_used)| *last_used);
+            .map_or(fetch_began, |(_, last_used)| *last_used);
         // An empty route means that the topic does not exist, which is not cached.
         *cached = (!route.brokers.is_empty()).then(|| (route.clone(), last_used));
         Ok(route)
@@ -225,13 +226,13 @@ impl Routes {
     }
 
     async fn fetch_registered_route(&self, topic: &str) -> Result<Route> {
-        // Also ask for the sets that are down. A proxy that starts during an outage must map message groups to the same
-        // queues as the other proxies.
+        // Also ask for the sets that are down, which name servers know only for ordered topics in the catalog. A proxy
+        // that starts during an outage must map message groups to the same queues as the other proxies.
         let mut request = Command::request(request::GET_ROUTEINFO_BY_TOPIC)
             .with_ext("topic", topic)
             .with_ext(WITH_ABSENT_SETS, "true");
-        // Declare the language as Rust. A name server gives clients in other languages the address of the load
-        // balancer, but the proxy needs the master itself.
+        // A set may advertise a load balancer in place of its master. Name servers give the master's own address, which
+        // the proxy needs, only to Rust clients.
         request.language = minimq_protocol::Language::Rust;
         let answer = self.call_name_server(request).await?;
         match answer.code {
@@ -274,15 +275,15 @@ impl Routes {
                 .collect();
             route.brokers.extend(absent);
         }
-        self.close_inactive_sets(&mut route).await?;
+        self.remove_inactive_write_queues(&mut route).await?;
         route.brokers.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(route)
     }
 
-    /// Removes the write queues of each set that has no master and that an operator has drained (closed for sends). A
-    /// master would remove them from the route itself. If they stayed, the message groups that map to them would remain
-    /// blocked.
-    async fn close_inactive_sets(&self, route: &mut Route) -> Result<()> {
+    /// Removes the write queues of each set that has no master and is *inactive* (an operator is removing it). Normally
+    /// the set's master takes these queues out of the route. If they stayed, the message groups that map to them would
+    /// remain blocked.
+    async fn remove_inactive_write_queues(&self, route: &mut Route) -> Result<()> {
         let is_writable_without_master =
             |broker: &Broker| broker.master.is_none() && broker.write_queues > 0;
         if route.brokers.iter().any(is_writable_without_master) {
@@ -343,8 +344,8 @@ impl Routes {
             .collect())
     }
 
-    /// The masters on which to auto-create a topic, given the route of the template topic. They belong to one cluster,
-    /// and all proxies choose the same cluster.
+    /// The masters on which to auto-create a topic. `template` is the route of `AUTO_CREATE_TOPIC`, which lists the
+    /// sets that allow this. Only one cluster is used: the configured one, or else one on which all proxies agree.
     pub(crate) fn masters_for_new_topic(&self, template: &Route) -> Vec<Arc<str>> {
         let clusters = template.brokers.iter().map(|broker| &broker.cluster);
         let first = clusters.min_by_key(|name| (*name != DEFAULT_CLUSTER, *name));
@@ -403,13 +404,9 @@ impl Routes {
                 .write()
                 .retain(|_, since| since.elapsed() < self.timings.broker_avoidance);
             let is_used = |topic: &CachedTopic| {
-                topic
-                    .cached
-                    .lock()
-                    .as_ref()
-                    .is_some_and(|(_, requested_at)| {
-                        requested_at.elapsed() < self.timings.route_retention
-                    })
+                topic.cached.lock().as_ref().is_some_and(|(_, last_used)| {
+                    last_used.elapsed() < self.timings.route_retention
+                })
             };
             // A second reference means that the entry is in use right now, for example by a fetch.
             self.topics

@@ -53,6 +53,7 @@ impl MemoryBudget {
         }
     }
 
+    /// `len` is the length of the subscription's topic and filter.
     pub(crate) fn charge_subscription(
         &self,
         client_bytes: &ByteCount,
@@ -86,8 +87,8 @@ impl MemoryBudget {
             peak = load.max(peak);
             if load <= peak / 2 && peak - load >= MIN_RELEASE_BYTES {
                 let _ = tokio::task::spawn_blocking(release).await;
-                // Lower the peak only gradually, so that the next periods release memory again. A client's connections
-                // to brokers close some seconds after the client has left, so their memory is not free yet.
+                // A client's connections to brokers close some seconds after it has left, so their memory is not free
+                // yet. Lower the peak only gradually, so that the next periods release that memory too.
                 peak -= (peak - load) / 4;
             }
         }

@@ -60,6 +60,7 @@ const MAX_MESSAGE_GROUP_BYTES: usize = 63;
 const MAX_FIRST_TRANSACTION_CHECK_DELAY_MS: i64 = 3_600_000;
 /// The limit for a message id, a host name and a trace context.
 const MAX_TEXT_BYTES: usize = 1024;
+/// The protobuf field number of `Message::body`.
 const BODY_FIELD: u32 = 4;
 /// An upper bound on the encoded size of a valid message without its body.
 const MAX_NON_BODY_BYTES: usize = 128 << 10;
@@ -175,6 +176,7 @@ pub(crate) fn validate(
             property::CHECK_IMMUNITY_TIME_IN_SECONDS,
             first_check_delay.as_deref(),
         ),
+        // SDK producers have no group, so the topic's name serves as one.
         (property::PGROUP, is_transactional.then_some(topic)),
     ] {
         if let Some(value) = value.filter(|value| !value.is_empty()) {
@@ -208,9 +210,9 @@ fn plain_body(body: Bytes, encoding: i32, max_len: usize) -> Result<Bytes> {
         let reason = format!("the body has more than {max_len} bytes (maxMessageSize)");
         Refusal::new(code::MESSAGE_BODY_TOO_LARGE, reason)
     };
-    // The result is converted to a boxed slice to free its spare capacity, which the memory accounting would miss. 0x1F
-    // 0x8B is gzip's magic number.
+    // Converting to a boxed slice frees the spare capacity, which the memory accounting would miss.
     let body = match (encoding, &*body) {
+        // These two bytes are gzip's magic number.
         (ENCODING_GZIP, compressed @ [0x1F, 0x8B, ..]) => {
             let mut plain = Vec::new();
             let decoder = flate2::read::MultiGzDecoder::new(compressed);

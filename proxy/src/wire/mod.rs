@@ -33,7 +33,7 @@ macro_rules! messages {
     )*};
 }
 
-/// The path of a method is this, followed by its name.
+/// The path prefix of the messaging service's methods.
 pub const SERVICE: &str = "/apache.rocketmq.v2.MessagingService/";
 
 /// The path prefix of the standard gRPC health service.

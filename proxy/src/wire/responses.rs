@@ -17,8 +17,8 @@ use crate::wire::status::{Refusal, Result, code};
 /// One connection may take the memory limit divided by this number, so that a client that does not read leaves room for
 /// the others.
 const CONNECTION_SHARE_DIVISOR: u64 = 4;
-/// A call's first response is exempt from the memory limit up to this size. The open call takes more memory than that
-/// anyway.
+/// A call's first response is exempt from the memory limit up to this size, because the call itself already takes more
+/// memory.
 const SMALL_RESPONSE_BYTES: usize = 4 << 10;
 /// The length of gRPC's message prefix: a compression flag and a 32-bit length.
 const PREFIX_LEN: usize = 5;
