@@ -14,9 +14,9 @@ pub mod message {
     pub const TRANSACTION_PREPARED: i32 = 0x4;
     pub const TRANSACTION_COMMIT: i32 = 0x8;
     pub const TRANSACTION_ROLLBACK: i32 = 0xC;
-    /// The record has an IPv6 address of the producer, which takes 20 bytes instead of 8.
+    /// The producer's address in the record is IPv6. With its port, it takes 20 bytes instead of 8.
     pub const BORN_HOST_V6: i32 = 0x10;
-    /// The record has an IPv6 address of the broker, which takes 20 bytes instead of 8.
+    /// The broker's address in the record is IPv6. With its port, it takes 20 bytes instead of 8.
     pub const STORE_HOST_V6: i32 = 0x20;
     /// Defined for the batch queues of 5.x, unused in 4.x.
     pub const NEED_UNWRAP: i32 = 0x40;

@@ -17,8 +17,7 @@ use crate::message_id::MAX_ID_LEN;
 /// Length of the part after the address: process id, salt, time, counter.
 const TAIL_LEN: usize = 12;
 
-/// If the clock is set back into the previous month by at most this much, keys get the time 0: the start of the month
-/// that had already begun.
+/// If the clock is set back to at most this long before the start of the cached month, keys get the time 0.
 const MAX_BACKWARD_STEP_MS: i64 = 1_000_000;
 
 /// Creates unique keys. A process should have only one.

@@ -186,9 +186,9 @@ impl Call {
         }
     }
 
-    /// Draws conclusions from a broker's answer. A success proves the client's credentials, and admits the client if
-    /// the request needed a permission. The slot remembers the first broker that accepts the credentials, since other
-    /// brokers may have other accounts.
+    /// Records what a broker's answer shows about the client and the broker. A success proves the client's credentials,
+    /// and admits the client if the request needed a permission. An `UNAUTHORIZED` refusal lets the proxy evict a
+    /// connection that has no admitted client.
     ///
     /// A transient failure marks the broker as suspect, unless a stale route explains the failure.
     fn record_result(&self, address: &Arc<str>, needs_permission: bool, result: &Result<Command>) {
@@ -214,8 +214,8 @@ impl Call {
         }
     }
 
-    /// Sends a one-way request, or drops it if there is no connection to the broker. A request about undelivered
-    /// messages is safe to drop: the broker makes them visible again anyway when the connection is lost.
+    /// Sends a one-way request, or drops it if the connection to the broker is lost. A dropped release does no harm,
+    /// because a broker that loses the connection makes the undelivered messages visible again anyway.
     pub(crate) fn send_oneway(&self, address: &str, request: Command) {
         if let Some(connection) = self.session.brokers.connection(address) {
             let _ = connection.oneway(self.with_caller(request));
@@ -223,7 +223,7 @@ impl Call {
     }
 
     /// Sends `request` to the master of `broker`, a broker name in the topic's route. Retries transient failures, such
-    /// as a failover.
+    /// as a failover, but not a missing topic.
     pub(crate) async fn call_master(
         &self,
         topic: &str,

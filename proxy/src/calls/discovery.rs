@@ -68,7 +68,7 @@ fn build_message_queue(
 }
 
 /// Updates the cached route before a response is built from it. An SDK keeps the response for up to 30 s, and meanwhile
-/// rejects its application's calls if that route does not allow them.
+/// rejects any call of its application that the response does not allow.
 async fn refresh_route(call: &Call, topic: &str) {
     if let Some(cached) = call.context.routes.cached(topic) {
         // This fetches the route into the cache. Whether it has changed does not matter here.

@@ -107,8 +107,7 @@ impl Call {
                 .await
             {
                 Err(failed) if failed.is_transient() => refusal = failed,
-                // A broker that lacks the group looks for it only within its own cluster. Try the next master, which
-                // may be in another cluster.
+                // No broker in this master's cluster has the group. The next master may be in another cluster.
                 Err(failed) if failed.code == code::CONSUMER_GROUP_NOT_FOUND => refusal = failed,
                 Err(failed) => return Err(failed),
                 Ok(answer) => {
@@ -193,8 +192,8 @@ impl Call {
         }
     }
 
-    /// Creates a topic at all brokers of one cluster that allow automatic creation, all at once. Adding brokers later
-    /// would change which queue a FIFO message group maps to, and so break its order.
+    /// Creates a topic in one cluster, at every broker that allows automatic creation. Adding brokers later would
+    /// change which queue a FIFO message group maps to, and so break its order.
     async fn create_topic(&self, topic: &str) -> Result<Arc<Route>> {
         let mut query = DescribeForSdkRequest {
             topic: Some(topic),
@@ -267,6 +266,7 @@ impl Call {
         Box::pin(self.register_publisher(topic, requested_name)).await
     }
 
+    /// Describes the topic. If the client publishes to it, also updates the session's copy of its rules for sends.
     pub(crate) async fn refresh_description(
         &self,
         topic: &str,
@@ -471,8 +471,6 @@ fn ignore_unless_unauthorized(result: Result<()>) -> Result<()> {
 }
 
 pub(crate) async fn heartbeat(call: &Call, heartbeat: HeartbeatRequest) -> Result<Outcome> {
-    // A consumer may use other proxies for some of its topics. This proxy does not know those topics, so it also sends
-    // a heartbeat to all masters outside the topics that it knows.
     call.broadcast_heartbeat(&heartbeat).await;
     let data = call.heartbeat_data();
     let is_admitted = call.slot.as_ref().is_some_and(|slot| slot.is_admitted());
@@ -510,8 +508,8 @@ pub(crate) async fn terminate(call: &Call, termination: HeartbeatRequest) -> Res
             .map(|consumer| &*consumer.group_name),
     };
     let request = Command::request_with(request::UNREGISTER_CLIENT, &header);
-    // Forget the client only if a broker has accepted the call, since anybody who knows the client id could send it. If
-    // none accepts it, the client stays registered until its session ends.
+    // Anybody who knows the client id could make this call, so forget the client only if a broker accepts the request.
+    // Otherwise the client stays registered until its session ends.
     if let Err(refusal) = call.call_all(masters.iter(), None, request).await {
         return ignore_unless_unauthorized(Err(refusal)).map(|()| success());
     }

@@ -48,8 +48,8 @@ impl Call {
             self.warn_of_ignored_namespace(namespace);
             return Ok(bare_name.into());
         }
-        // A namespace that contains `%` would be ambiguous: name `C` in `A%B` would equal name `B%C` in `A`. Otherwise,
-        // namespaces follow the rules for group names.
+        // A namespace follows the rules for group names, but must not contain `%`. That would be ambiguous: name `C` in
+        // `A%B` would equal name `B%C` in `A`.
         if namespace.contains(name::NAMESPACE_SEPARATOR) || name::check_group(namespace).is_err() {
             return Err("a namespace has only the characters |a-zA-Z0-9_- \
                         and counts to the length of each name"

@@ -1,4 +1,4 @@
-//! Handles `ReceiveMessage`. The client's long poll is split into short polls, so that the proxy soon notices a new
+//! Handles `ReceiveMessage`. The client's long poll is split into shorter ones, so that the proxy soon notices a new
 //! master or a departed client. Messages that do not reach the client are released for redelivery.
 //!
 //! The broker extends the invisible time of a push consumer's messages automatically. Simple consumers choose that time
@@ -56,9 +56,8 @@ const HANDLE_CAPACITY: usize = 96;
 /// No further message is added to a response of this size. A response can grow so large only when its bodies are
 /// decompressed.
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
-/// When a client adds a subscription, the proxy sends the brokers a heartbeat at once. A heartbeat lists all of the
-/// client's subscriptions, so for a client with more than this many, the proxy waits for the next regular heartbeat
-/// instead.
+/// A heartbeat lists all of a client's subscriptions. So if a client has more than this many, a new one is not reported
+/// at once, but with the next regular heartbeat.
 const MAX_SUBSCRIPTIONS_FOR_EAGER_HEARTBEAT: usize = 64;
 
 struct ReceiveRequest {
@@ -139,6 +138,7 @@ pub(crate) async fn next_batch(
     let receive = Arc::new(validate_request(call, &request, topic, options, charge)?);
     let call = &receive.call;
     let filter = filter_of(&request.filter_expression);
+    // Report a new or changed subscription to the brokers at once.
     if call
         .ensure_subscribed(&receive.group, &receive.topic, filter, receive.auto_renew)
         .await?
@@ -243,9 +243,7 @@ fn validate_request(
     })
 }
 
-/// Polls brokers until one has messages or `until` has passed. A push consumer makes one call for each broker. A simple
-/// consumer makes a single call, which must not wait at an empty broker while another has messages. For that call the
-/// brokers are polled in turn, starting with `requested_broker`.
+/// Polls brokers until one has messages or `until` has passed.
 async fn wait_for_messages(
     receive: &Arc<ReceiveRequest>,
     requested_broker: &str,
@@ -336,6 +334,10 @@ async fn wait_for_messages(
 }
 
 /// The brokers to poll in one round, in order, and how long each poll may wait.
+///
+/// A push consumer (`auto_renew`) makes one call for each broker, so its call polls only `requested_broker`. A simple
+/// consumer makes a single call, which must not wait at an empty broker while another has messages. That call polls all
+/// brokers in turn, starting with `requested_broker`.
 fn plan_round<'r>(
     receive: &ReceiveRequest,
     route: &'r Route,
@@ -427,8 +429,8 @@ async fn fetch_batch(
         Err(refusal) if refusal.broker_code == Some(POLLING_TIMEOUT) => return Ok(None),
         Err(refusal) => {
             if refusal.code == code::PROXY_TIMEOUT {
-                // Disconnect, so that the broker stops extending the invisible time of messages that no client has
-                // received.
+                // Not even a late answer has come. Disconnect, so that the broker stops extending the invisible time of
+                // messages that no client has received.
                 receive.call.session.brokers.close(&address);
             }
             return Err(refusal);
@@ -494,7 +496,7 @@ pub(crate) struct ReceivedBatch {
     encoded: Vec<QueuePosition>,
     /// The first message, by which the broker identifies this batch.
     first: QueuePosition,
-    /// The response has a single message, which is too large for some clients.
+    /// The response has a single message, which exceeds gRPC's default size limit.
     is_oversized: bool,
 }
 
@@ -574,8 +576,8 @@ impl ReceivedBatch {
             if is_full {
                 self.release(position_of(&record));
             } else if let Some(message) = self.convert_or_dead_letter(&record, &mut host_text) {
-                // A message over the client's gRPC size limit fails the whole response, so a message that may be too
-                // large is sent alone.
+                // This SDK can take messages over gRPC's default limit, but its channel may still have that limit. Such
+                // a message would then fail the whole response, so it is sent alone.
                 let is_oversized = message.encoded_len() > DEFAULT_GRPC_MESSAGE_LIMIT;
                 if is_oversized && !self.encoded.is_empty() {
                     self.release(position_of(&record));
@@ -588,8 +590,8 @@ impl ReceivedBatch {
             }
             if part.len() >= PART_BYTES {
                 len += part.len();
-                // Split large parts. HTTP/2 takes a whole part into its buffer, whatever its size. A large part would
-                // therefore hide that the client has stopped reading.
+                // Split large parts. HTTP/2 takes a whole part into its buffer, whatever its size, so the batch could
+                // count as delivered although the client has stopped reading.
                 let whole = call
                     .responses
                     .charge_until_dropped(std::mem::take(&mut part));
@@ -616,7 +618,8 @@ impl ReceivedBatch {
         parts
     }
 
-    /// If the body cannot be unpacked or is too large for the client, dead-letters the message and returns `None`.
+    /// If the body cannot be unpacked, or the client's SDK never takes a message of this size, dead-letters the message
+    /// and returns `None`.
     fn convert_or_dead_letter(
         &self,
         record: &MessageView,

@@ -479,6 +479,7 @@ fn jump_hash(key: i32, count: i32) -> i32 {
     bucket as i32
 }
 
+/// The next queue in round-robin order. Prefers brokers with a healthy master, and then those with any master.
 fn next_queue<'r>(
     call: &Call,
     route: &'r Route,

@@ -1,5 +1,5 @@
-//! Handles the stream `Telemetry`. No other call depends on it, because several SDKs reopen a broken stream late or
-//! never.
+//! Answers the settings that a client sends on its `Telemetry` stream. No other call depends on this stream, because
+//! several SDKs reopen a broken stream late or never.
 
 use std::borrow::Cow;
 use std::collections::HashSet;
@@ -46,6 +46,7 @@ fn to_grpc_status(refusal: Refusal) -> tonic::Status {
     }
 }
 
+/// The command's settings, if it has any, and the number of items in their lists.
 fn settings_of(command: TelemetryCommand) -> Option<(Settings, usize)> {
     let mut settings = command.settings?;
     // Drop the client's backoff policy, since the answer replaces it.
@@ -73,9 +74,8 @@ pub(crate) fn open(
     headers: &Headers,
     commands: RequestReader,
 ) -> Result<Frames> {
-    // Create a `Call` only to validate the headers, and drop it at once. A living `Call` keeps its client registered on
-    // the connection. The client must not stay registered before its first settings arrive, because only then does a
-    // broker check the client's account.
+    // Create a `Call` only to validate the headers, and drop it at once. A `Call` holds a slot, which the client must
+    // not keep before its first settings let a broker check its account.
     drop(Call::new(connection, headers)?);
     let connection = connection.clone();
     let headers = headers.clone();
@@ -168,7 +168,7 @@ async fn answer_commands(
     sender: &TelemetrySender,
 ) -> tonic::Result<()> {
     let mut is_first = true;
-    let pause = call.context.timings.settings_backoff;
+    let retry_interval = call.context.timings.settings_backoff;
     let mut unanswered = Some(first);
     loop {
         if unanswered.is_none() {
@@ -186,7 +186,7 @@ async fn answer_commands(
             {
                 // Retry until a broker answers. Guessed settings could make a consumer ignore its group's FIFO order
                 // permanently.
-                Err(refusal) if refusal.is_transient() => sleep(pause).await,
+                Err(refusal) if refusal.is_transient() => sleep(retry_interval).await,
                 answer => break answer,
             }
         };
@@ -211,7 +211,7 @@ async fn answer_commands(
                     status: refusal.status(),
                     ..Default::default()
                 };
-                sender.send(&command, is_first, pause).await;
+                sender.send(&command, is_first, retry_interval).await;
                 // Some SDKs wait forever for the answer to their first settings, unless the stream fails.
                 match (is_first, refusal.code) {
                     (false, _) => continue,
@@ -222,15 +222,14 @@ async fn answer_commands(
                 }
             }
         };
-        // The settings are accepted. Keep the client registered on the connection, and make this stream the target for
-        // transaction checks.
+        // The settings are accepted. Admit the client, and make this stream the target for transaction checks.
         call.context
             .refused_starts
             .forget(&call.session.member.identity);
         call.admit();
         call.session.member.activity.lock().stream = Some(sender.clone());
         call.announce_stream();
-        sender.send(&command, is_first, pause).await;
+        sender.send(&command, is_first, retry_interval).await;
         if std::mem::take(&mut is_first) && call.session.member.language == Language::NodeJs {
             tokio::spawn(resend_settings(
                 sender.frames.downgrade(),
@@ -309,9 +308,9 @@ fn ignore_missing_topic<T>(result: Result<T>) -> Result<Option<T>> {
     }
 }
 
-/// Gets a group's settings from a broker of `topic`, or from any broker. Some callers use this only to have the broker
-/// authenticate the client. `ensure_publishing` and `ensure_subscribed` are not enough for that, because they contact
-/// no broker if the client has already registered the topic.
+/// Has a broker of `topic`, or else any broker, authenticate the client and describe `consumer_group`, if one is given.
+/// `ensure_publishing` and `ensure_subscribed` are not enough to authenticate, because they contact no broker if the
+/// client has already registered the topic.
 async fn authenticate_and_describe(
     call: &Call,
     topic: Option<&str>,
@@ -350,6 +349,7 @@ async fn answer_producer(call: &Call, publishing: &mut Publishing) -> Result<Ret
     }
     publishing.max_body_size = call.context.body_limit.get() as i32;
     publishing.validate_message_type = true;
+    // Three attempts, with delays from 10 ms up to 1 s.
     Ok(exponential_retry_policy(3, 10, 1000))
 }
 

@@ -1,5 +1,5 @@
 //! Finds the internal address that the gateway must dial for a client. Also rewrites the name servers' answers, so that
-//! clients see only the gateways' advertised addresses.
+//! clients see each broker set only under its *advertised* address, which leads to that set's gateways.
 
 use minimq_protocol::body::{BrokerData, ClusterInfo, TopicList, TopicRouteData};
 use minimq_protocol::code::request;
@@ -19,7 +19,9 @@ pub(super) enum Target {
 }
 
 pub(super) struct GatewayConfig {
+    /// The key `gatewayBrokerName`.
     pub(super) set: Option<String>,
+    /// The key `rocketMQClusterName`.
     pub(super) cluster: Option<String>,
     /// The gateway's address for clients. Overrides the one that the set has registered at the name servers.
     pub(super) advertised: Option<String>,
@@ -114,8 +116,7 @@ impl Addresses<'_> {
         }
     }
 
-    /// For the health check. If this gateway has an advertised address but cannot rewrite routes, returns the reason.
-    /// Otherwise returns `None`.
+    /// For the health check: why the gateway cannot rewrite routes, although it or its set has an advertised address.
     pub(super) fn problem(&self) -> Option<String> {
         let served = match self.served_set() {
             Ok((_, served)) => served,

@@ -60,8 +60,8 @@ enum Start {
     Refused,
 }
 
-/// How the relay treats its client. During a shutdown the relay moves through these modes, in order, until the
-/// connection is quiet.
+/// How the relay treats its client. At a shutdown or a dismissal, the relay moves through these modes, in order, until
+/// the connection is quiet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RelayMode {
     Open,
@@ -97,7 +97,7 @@ struct Relay {
     mode: RelayMode,
     frames_read: u64,
     /// Whether the client has made an administrator's request. Such a client is not dismissed, because it may be
-    /// repairing the fault.
+    /// repairing this machine.
     administers: bool,
 }
 
@@ -157,10 +157,10 @@ impl Relay {
         loop {
             tokio::select! {
                 event = poll_fn(|cx| self.poll(cx)) => {
-                    // The new server needs a heartbeat from the client, and a client sends a heartbeat as soon as its
+                    let Event::ServerChanged = event else { break };
+                    // The next upstream connection needs a heartbeat, and a client sends one as soon as its own
                     // connection is reset. So end the client's connection if it becomes quiet soon. If it stays busy,
                     // keep relaying, because a reset could fail a send.
-                    let Event::ServerChanged = event else { break };
                     if timeout(timings.short_timeout, self.until_quiet()).await.is_ok() {
                         break;
                     }
@@ -189,7 +189,7 @@ impl Relay {
         let _ = timeout(timings.failover_wait, self.flush()).await;
     }
 
-    /// Starts to drain each upstream connection whose server has been replaced, as after a failover.
+    /// Starts to close each upstream connection whose server has been replaced, as after a failover.
     fn follow_topology(&mut self) {
         let gateway = &self.dialer.gateway;
         if let Ok(topology) = gateway.topology.cached() {
@@ -199,11 +199,12 @@ impl Relay {
         }
     }
 
+    /// Makes the client's connection quiet before it is closed, but gives up after `shutdown_time`.
     async fn drain(&mut self) {
         let _ = timeout(self.dialer.gateway.shutdown_time, self.force_quiet()).await;
     }
 
-    /// Waits for a quiet moment, and escalates to the next `RelayMode` whenever none comes in time.
+    /// Ends the long polls and waits for a quiet moment. Moves to the next `RelayMode` whenever none comes in time.
     async fn force_quiet(&mut self) {
         let stage = self.dialer.gateway.timings.stop_stage;
         for next in [RelayMode::WithholdingAnswers, RelayMode::NotReading] {
@@ -295,8 +296,8 @@ impl Relay {
             // Even answers that are being withheld are written once their buffer is full.
             let may_write = self.mode != RelayMode::WithholdingAnswers || to_client.is_congested();
             let is_flushed = may_write && self.client.poll_flush(cx).is_ready();
-            // Loop again if a full buffer may have room now, because answers were flushed or reading from the client
-            // can resume. A connection that was paused for lack of room has registered no waker, so nothing else would
+            // Loop again if a full buffer may have room now: answers were flushed, or `poll_requests` had paused and
+            // may resume. A connection that was paused for lack of room has registered no waker, so nothing else would
             // poll it.
             let has_new_room = has_answers && is_flushed || requests.is_ready() && self.may_read();
             if !has_new_room {
