@@ -17,8 +17,8 @@ impl std::panic::RefUnwindSafe for HandlerFailure {}
 #[derive(Debug, Default)]
 struct FailureDetails {
     text: Option<String>,
-    /// Why the body could not be decoded. The `Error::Undecodable` given to the handler shares this `Arc`, so the
-    /// reference count shows whether that error still exists.
+    /// Why the body could not be decoded. The `Error::Undecodable` given to the handler shares this `Arc`. If that
+    /// second reference still exists when the handler ends, the handler is assumed to have returned the error.
     decode_error: Option<Arc<str>>,
 }
 

@@ -1,7 +1,7 @@
 //! The archive, the broker's tiered storage: keeps old messages in a folder or in S3. `README.md` describes the format.
 //! The broker decides what is archived, and keeps the list of segments. This crate's API is not stable.
 //!
-//! - A *segment* is an immutable object with the records of one topic from a range of the commit log. It has a
+//! - A *segment* is an immutable object with the records of one topic from a range of the commit log. It has a format
 //!   signature, blocks, a key table, an index, and a trailer of fixed size.
 //! - A *block* is a compressed run of one queue's records.
 //! - The *key table* maps the hash of a message key or of a log offset to the blocks that may contain the message. It

@@ -10,9 +10,9 @@ pub enum CatalogCopyEdit {
     Remove(String),
     /// Marks the copy as having all entries of this catalog version.
     Complete(Version),
-    /// Empties the copy, because the set has left the catalog. The settings that came from the catalog stay in effect.
-    /// Topics and groups have tables of their own, but broker configuration keys do not, so their entries stay in the
-    /// copy.
+    /// Removes all entries except the broker's configuration keys, because the set has left the catalog. The catalog's
+    /// settings stay in effect: topics and groups are in their own tables, but only this copy holds the configuration
+    /// keys.
     Clear,
 }
 

@@ -1,4 +1,4 @@
-//! Helpers for background tasks: spawning, and sleeping until shutdown.
+//! Helpers for background tasks: spawning, and a sleep that a shutdown interrupts.
 
 use std::time::Duration;
 

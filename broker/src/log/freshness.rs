@@ -1,4 +1,4 @@
-//! Tracks whether a slave of an elected master has caught up, so that it serves no consumers until then.
+//! Keeps a slave of an elected master from serving consumers until it has caught up.
 //!
 //! A slave may start with a very old store. While it replays its master's history, it can have the messages and offsets
 //! of a topic that was since deleted and created again. A consumer that read such an offset would go on from it at the

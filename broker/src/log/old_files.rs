@@ -1,7 +1,8 @@
-//! Tracks how much of the commit log retention wants to delete, on this broker and on its slaves.
+//! Tracks which old files of the commit log are due for deletion, on this broker and on its slaves.
 //!
-//! Only the master can unpin an old log file, by copying the records that pin it to the end of the log. A slave may
-//! have a smaller disk and need to delete sooner, so it sends the master a `DeletionRequest`.
+//! Records that are still needed, such as waiting messages or the newest snapshot, *pin* their file: it cannot be
+//! deleted. Only the master can unpin it, for example by copying those records to the end of the log. A slave may have
+//! a smaller disk and need to delete sooner, so it sends the master a `DeletionRequest`.
 
 use std::time::Duration;
 

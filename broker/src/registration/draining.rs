@@ -1,6 +1,6 @@
 //! Adjusts the topics that a broker registers at the name servers while its set is being taken out of service. A
-//! draining set is read-only in the routes, except for its groups' retry and dead-letter topics. A retired set is
-//! neither readable nor writable.
+//! draining set is read-only in the routes, except for its groups' retry and dead-letter topics. A retired set
+//! registers only its system topics, as neither readable nor writable.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,8 +16,8 @@ pub(super) fn restrict_topics(topics: &mut BTreeMap<String, FullTopic>, state: S
         return;
     }
     let is_retired = state == SetState::Retired;
-    // Name servers take a registration of exactly one topic as an incremental update, but an empty registration as the
-    // broker's complete topic table. So never remove the only topic.
+    // A registration of exactly one topic is an incremental update. Without that topic it would be empty, and name
+    // servers would take it to mean that the broker has no topics at all.
     if topics.len() > 1 {
         // Hide the template topic for auto-creation, because proxies create new topics at every set that has it.
         topics.remove(name::AUTO_CREATE_TOPIC);

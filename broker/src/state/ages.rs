@@ -4,8 +4,8 @@ use std::ops::Range;
 
 use minimq_journal::Corrections;
 
-/// Another broker's correction is ignored if its `latest_ms` (the latest time at which its messages can have been
-/// stored) lies more than this far in the future. That broker's clock then disagrees with the local one.
+/// A correction's `latest_ms` is the time by which all the messages that it covers had been stored. If another broker's
+/// `latest_ms` is more than this far in the future, the two clocks disagree, and that correction is ignored.
 const MAX_AHEAD_MS: i64 = 24 * 3_600_000;
 
 pub(crate) struct AgeCalculator {
@@ -14,8 +14,8 @@ pub(crate) struct AgeCalculator {
 }
 
 impl AgeCalculator {
-    /// Adds another broker's corrections. A clock jump that both brokers have seen is then corrected twice. The error
-    /// is limited, because a correction moves no timestamp beyond its `latest_ms`.
+    /// Adds another broker's corrections. A clock jump that both brokers have seen is then corrected twice, which makes
+    /// messages look too young. But no timestamp moves beyond a correction's `latest_ms`.
     pub(crate) fn add_corrections(&mut self, others: Corrections) {
         let limit_ms = self.now_ms.saturating_add(MAX_AHEAD_MS);
         let all = &mut self.corrections.0;
@@ -28,7 +28,7 @@ impl AgeCalculator {
         all.sort_by_key(|correction| correction.latest_ms);
     }
 
-    /// The minimum age of a message with this store timestamp in this range of the log.
+    /// The age of a message in this range of the log, counted from the latest time at which it may have been stored.
     pub(crate) fn age_ms(&self, offsets: Range<i64>, stored_ms: i64) -> i64 {
         self.now_ms
             .saturating_sub(self.corrections.corrected_ms(offsets, stored_ms))

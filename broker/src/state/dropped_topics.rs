@@ -9,7 +9,8 @@ use super::nested_map::NestedMap;
 pub(crate) struct DroppedTopics(NestedMap<DroppedTopic>);
 
 impl DroppedTopics {
-    /// The sum of the group's offsets when it dropped the topic; `None` if the group has not dropped the topic.
+    /// The sum of the group's offsets in the topic's queues when it dropped the topic; `None` if it has not dropped it.
+    /// If the sum changes later, that reveals a client that consumes the topic without sending heartbeats.
     pub(crate) fn offset_sum(&self, group: &str, topic: &str) -> Option<i64> {
         self.0.get(group, topic)?.offset_sum
     }

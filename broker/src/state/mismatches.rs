@@ -1,6 +1,6 @@
 //! Counts *mismatches*. A mismatch occurs when a group's filter expression refers to a property, and a message lacks
-//! that property or has a value of the wrong type. Filter servers report them for each batch. This file sums up the
-//! reports and derives a warning for operators.
+//! that property or has a value of the wrong type. Filter servers report the mismatches of each batch. This file sums
+//! up the reports and derives a warning for operators.
 
 use minimq_protocol::internal::sql::MismatchReport;
 
@@ -33,6 +33,7 @@ impl Mismatches {
         if self.total.checked < MIN_MESSAGES {
             return None;
         }
+        // `kinds` is sorted with the most frequent first, and lists a missing property only if every message lacked it.
         if let Some(missing) = self
             .total
             .kinds

@@ -1,4 +1,4 @@
-//! The retention that a topic's attributes and the broker's settings request, whatever the tables have recorded.
+//! The retention that is explicitly requested for a topic. Where there is one, it is the topic's configured retention.
 
 use minimq_protocol::body::FullTopic;
 use minimq_protocol::internal::attributes::RESERVE_TIME;
@@ -13,7 +13,8 @@ pub(crate) fn topic_retention_hours(topic: &FullTopic) -> Option<i64> {
         .filter(|hours| *hours > 0)
 }
 
-/// The retention that the topic's `reserve.time` requests, or `deadLetterReserveTime` for a dead-letter topic.
+/// The topic's `reserve.time`. A dead-letter topic without one gets `deadLetterReserveTime`, if that is set, but at
+/// least `fileReservedTime`.
 pub(crate) fn requested_retention_hours(config: &BrokerConfig, topic: &FullTopic) -> Option<i64> {
     let dead_letter_retention = || {
         let hours = config.archive.dead_letter_hours;

@@ -1,5 +1,6 @@
 //! Counts, for operators, the open transactions whose outcome the broker cannot ask for, because no producer of their
-//! group is reachable.
+//! group is reachable. Each round of checks scans the queue of half messages, and copies such a transaction's message
+//! to the end of that queue, for a later round.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +8,7 @@ use std::collections::BTreeMap;
 const MAX_GROUPS: usize = 100;
 const MAX_NAME_LEN: usize = 255;
 
-/// Group → (number of unchecked transactions, queue offset of the newest copy of their half messages).
+/// For each producer group: the number of such transactions, and the queue offset of the newest copy.
 #[derive(Default)]
 pub(crate) struct UnreachableGroups(BTreeMap<String, (usize, i64)>);
 

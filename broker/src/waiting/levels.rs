@@ -1,8 +1,8 @@
 //! Delivers delayed messages. Each delay level is a fixed delay with its own internal queue, so its messages become due
 //! in queue order.
 //!
-//! A message that is not due is moved if retention wants to delete its log file. The copy leaves the level's queue, and
-//! waits as a timer.
+//! If retention wants to delete the log file of a message that is not due yet, the message is *moved*: it is copied to
+//! the end of the log, and waits there as a timer instead of in its level's queue.
 
 use crate::base::Refusal;
 
@@ -12,8 +12,7 @@ use super::queue::WaitQueue;
 
 const BATCH_SIZE: i64 = 32;
 /// Normally no message is due later than now plus its level's delay. A message that exceeds that bound by more than
-/// this tolerance was stored while the clock ran ahead. It would block the messages behind it, so it becomes a timed
-/// message.
+/// this tolerance was stored while the clock ran ahead. It would block the messages behind it, so it is moved too.
 const MAX_CLOCK_SKEW_MS: i64 = 10_000;
 
 impl Waiting {

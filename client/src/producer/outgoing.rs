@@ -8,6 +8,7 @@ use minimq_protocol::properties::PropertiesBuf;
 #[derive(Debug, Default)]
 pub(crate) struct Outgoing {
     pub(crate) topic: String,
+    /// The code of the send request.
     pub(crate) code: i32,
     pub(crate) sys_flag: i32,
     pub(crate) flag: i32,

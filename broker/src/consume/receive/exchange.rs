@@ -46,7 +46,8 @@ pub(crate) enum Start {
 #[derive(Default)]
 pub(crate) struct ReceivedBatch {
     pub(crate) records: Vec<Bytes>,
-    /// The queue id, as the client sees it, and the offset of each record. The entries of one queue are adjacent.
+    /// The queue id and the offset of each record. The entries of one queue are adjacent. Retry queues appear as extra
+    /// queues of the topic, with high ids.
     pub(crate) positions: Vec<(i32, i64)>,
     /// The delivery time, which is part of each receipt handle.
     pub(crate) pop_ms: i64,

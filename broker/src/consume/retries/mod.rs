@@ -37,8 +37,9 @@ pub(crate) struct Retries {
     pub(crate) clients: Arc<ClientRegistry>,
     pub(crate) stats: Arc<Stats>,
     pub(crate) metadata: Arc<Metadata>,
-    /// Held while an operator replays or discards dead letters, or moves a group's offset in a queue, which can make
-    /// the skipped message a dead letter. The lock keeps concurrent requests from copying the same message.
+    /// Keeps concurrent requests from copying the same message. It is held while an operator replays or discards dead
+    /// letters. It is also held while an operator moves a group's offset in a queue, because that request can make the
+    /// message at the old offset a dead letter.
     pub(crate) dead_letter_lock: Mutex<(), { rank::DEAD_LETTERS }>,
     /// Whether a request has begun to replay dead letters, and has yet to mark them as handled.
     pub(crate) is_replaying: AtomicBool,

@@ -1,5 +1,5 @@
-//! The form in which a broker reports all epochs of its log to another member of its set: a JSON
-//! array with one `[number, start, mark]` for each epoch.
+//! The form in which a broker reports all epochs of its log to another member of its set: a JSON array with one
+//! `[number, start, mark]` for each epoch. The random `mark` tells apart two masters' epochs with the same number.
 
 use minimq_store::{Epoch, PhysicalOffset};
 

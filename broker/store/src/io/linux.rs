@@ -16,11 +16,14 @@ unsafe extern "C" {
     safe fn sync_file_range(fd: BorrowedFd<'_>, offset: i64, len: i64, flags: c_uint) -> c_int;
 }
 
+/// Starts writing the file's changed pages without waiting, so that a later sync has less to do.
 pub(super) fn start_writeback(file: &File) {
     // A length of 0 means the whole file. The next sync reports a failed write.
     sync_file_range(file.as_fd(), 0, 0, SYNC_FILE_RANGE_WRITE);
 }
 
+/// The offset from which the rest of the file is a hole, which recovery need not read. `None` if that is unknown, as in
+/// a file with an earlier hole.
 pub(super) fn trailing_hole(file: &File) -> Option<u64> {
     // Copy-on-write and network file systems may have to sync a file to find its holes.
     if !system::writes_in_place(file).ok()? {

@@ -1,4 +1,4 @@
-//! `QueueSlot`: the control state of an assigned queue, which must outlive a seek.
+//! `QueueSlot`: the part of an assigned queue's state that must outlive a seek.
 
 use std::sync::Arc;
 
