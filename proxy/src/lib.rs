@@ -2,7 +2,7 @@
 //! to brokers in *remoting*, RocketMQ's original TCP protocol.
 //!
 //! Any proxy can serve any call. A proxy persists nothing, because receipt handles and transaction ids encode where a
-//! message is. It needs no credentials, because brokers verify each client's own signature.
+//! message is. A proxy needs no credentials either, because brokers verify each client's own signature.
 //!
 //! Terms of this crate:
 //! - A *call* is one gRPC call or HTTP request of a client.

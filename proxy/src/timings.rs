@@ -18,7 +18,8 @@ pub struct Timings {
     pub retry_backoff: Duration,
     /// The time limit for reading a call's request.
     pub request_read_timeout: Duration,
-    /// The timeout for requests that another broker could answer too, or that are repeated anyway.
+    /// The timeout of a request that is cheap to give up, because another broker can answer it or it is sent again
+    /// later. The gateway also uses it for short waits, such as closing a connection.
     pub short_timeout: Duration,
     /// The longest wait of a receive for messages.
     pub max_receive_wait: Duration,
@@ -30,8 +31,8 @@ pub struct Timings {
     pub short_poll: Duration,
     /// A broker counts as failed if it has not answered this long after the end of a poll's duration.
     pub poll_grace: Duration,
-    /// How long the proxy waits in the background for a late poll answer, so that it can release the messages in that
-    /// answer.
+    /// How long the proxy waits for a poll's answer, even if the receive has ended. Messages that arrive too late are
+    /// handed back to the broker.
     pub late_poll_answer: Duration,
     /// A route in use is fetched again after this time, and so is the list of all masters.
     pub route_refresh: Duration,
@@ -43,8 +44,8 @@ pub struct Timings {
     pub probe_timeout: Duration,
     /// A broker that has failed is avoided for this long, where there is a choice.
     pub broker_avoidance: Duration,
-    /// A broker that has left the cluster stays in routes for this long. An unused route stays in the cache for the
-    /// same time.
+    /// A broker set whose master is down stays in cached routes for this long. An unused route stays in the cache for
+    /// the same time.
     pub route_retention: Duration,
     /// The pause between two reports to the name servers.
     pub report_interval: Duration,
@@ -54,11 +55,10 @@ pub struct Timings {
     pub accept_backoff: Duration,
     /// The time within which a new connection must send its first byte and complete its TLS handshake.
     pub handshake: Duration,
-    /// After this long without a call, a connection is closed, and a client is forgotten. The proxy may take up to
+    /// After this long without a call, a connection is closed, and a client loses its slot. The proxy may take up to
     /// twice as long to notice.
     pub idle: Duration,
-    /// A client is remembered for this long after the end of a connection. The SDKs send a heartbeat at least every 30
-    /// s.
+    /// A session is kept for this long after its connection ends. The SDKs send a heartbeat at least every 30 s.
     pub linger: Duration,
     /// A silent connection gets a ping after this time, and has as long again to answer.
     pub ping: Duration,
@@ -74,8 +74,8 @@ pub struct Timings {
     pub warning_interval: Duration,
     /// The duration of the long poll by which the proxy learns that a client's rights were revoked.
     pub rights_watch: Duration,
-    /// The pause between two `rights_watch` polls. Also the interval for checking whether a connection must be closed
-    /// because all its clients were refused.
+    /// The pause between two long polls for revoked rights. Also the interval for checking whether a connection must be
+    /// closed because all its clients were refused.
     pub rights_pause: Duration,
     /// After a client's first settings are refused, its `QueryRoute` calls get the same refusal for this long.
     pub start_refusal_lifetime: Duration,
@@ -91,11 +91,11 @@ pub struct Timings {
     /// The gateway queues requests for this long while it reaches no master. RocketMQ's producers time out a send after
     /// 3 s.
     pub failover_wait: Duration,
-    /// A remoting client that is silent for this long after its last answer probably has no request in flight, so its
-    /// connection can be closed safely.
+    /// A remoting client that sends nothing for this long after it got its last answer probably has no request in
+    /// flight, so its connection can be closed safely.
     pub quiet_period: Duration,
-    /// At shutdown, the gateway waits this long for a client to be silent for `quiet_period`. Then it withholds the
-    /// client's answers, and waits as long again. Finally it stops reading requests.
+    /// At shutdown, the gateway waits this long for a client to be silent for `quiet_period`. Then it holds back the
+    /// answers, so that the client stops sending, and waits as long again. Finally it stops reading requests.
     pub stop_stage: Duration,
 }
 

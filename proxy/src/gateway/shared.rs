@@ -91,17 +91,20 @@ impl Gateway {
         })
     }
 
-    /// Keeps the topology up to date until the proxy stops. `port` is the address on which the proxy listens.
-    pub(crate) async fn follow_topology(self: Arc<Self>, port: SocketAddr) {
+    /// Keeps the topology up to date until the proxy stops.
+    pub(crate) async fn follow_topology(self: Arc<Self>, listen_address: SocketAddr) {
         let following = async {
-            tokio::join!(self.topology.poll_forever(), self.warn_if_open(port));
+            tokio::join!(
+                self.topology.poll_forever(),
+                self.warn_if_no_users(listen_address)
+            );
         };
         self.stopping.run_until_cancelled(following).await;
     }
 
-    /// Warns once if a broker set has no users. Its operator may be relying on a firewall, but the gateway lets anybody
-    /// reach the brokers through the proxy's port.
-    async fn warn_if_open(&self, port: SocketAddr) {
+    /// Warns once if a broker set has no users. A firewall around the brokers' own ports does not protect such a set,
+    /// because anybody can reach it through the gateway.
+    async fn warn_if_no_users(&self, port: SocketAddr) {
         if port.ip().is_loopback() {
             return;
         }
@@ -124,8 +127,8 @@ impl Gateway {
         }
     }
 
-    /// For the health check: the reason why the gateway cannot put the advertised addresses into clients' routes, if
-    /// there is one.
+    /// For the health check: why the gateway cannot replace the brokers' addresses in routes with those of their
+    /// gateways. `None` if nothing is wrong.
     pub(crate) fn problem(&self) -> Option<String> {
         let topology = self.topology.cached().ok()?;
         self.addresses(&topology).problem()

@@ -38,8 +38,8 @@ impl TopologyWatch {
         }
     }
 
-    /// Subscribes to changes. While a receiver exists, the topology is fetched every `topology_poll` instead of every
-    /// `route_refresh`.
+    /// While a receiver exists, the topology is fetched more often: every `timings.topology_poll` instead of every
+    /// `timings.route_refresh`.
     pub(super) fn subscribe(&self) -> watch::Receiver<TopologyResult> {
         self.latest.subscribe()
     }

@@ -90,7 +90,8 @@ pub(super) fn keep_session(call: &Call) {
         return;
     }
     *renewed = Instant::now();
-    // Forget the published topics. The next send to each topic then registers again, and so learns of changed settings.
+    // Forget the published topics. The next send to each topic then registers again, and so fetches the topic's current
+    // settings.
     activity.published.clear();
     if activity.group.is_some() {
         let call = call.with_timeout(context.timings.short_timeout);

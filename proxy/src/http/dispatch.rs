@@ -101,7 +101,7 @@ async fn run(
         host: peer.address.ip(),
     };
     // The operations' futures are boxed, or a waiting receive would take as much memory as the largest of them.
-    let settle = async |settlement, query: Query, body| {
+    let run_settle = async |settlement, query: Query, body| {
         query.finish()?;
         Box::pin(settle(&call, route, settlement, body)).await
     };
@@ -109,13 +109,13 @@ async fn run(
         Operation::Send => Box::pin(sending.send_one(query, body)).await,
         Operation::SendBatch => Box::pin(sending.send_batch(query, body)).await,
         Operation::Receive => Box::pin(receive(&call, route, query, body)).await,
-        Operation::Acknowledge => settle(Settlement::Acknowledge, query, body).await,
+        Operation::Acknowledge => run_settle(Settlement::Acknowledge, query, body).await,
         Operation::Extend => {
             let invisible_ms = invisible_ms(&mut query)?;
-            settle(Settlement::Extend { invisible_ms }, query, body).await
+            run_settle(Settlement::Extend { invisible_ms }, query, body).await
         }
-        Operation::Retry => settle(Settlement::Retry(backoff(&mut query)?), query, body).await,
-        Operation::Reject => settle(Settlement::Reject, query, body).await,
+        Operation::Retry => run_settle(Settlement::Retry(backoff(&mut query)?), query, body).await,
+        Operation::Reject => run_settle(Settlement::Reject, query, body).await,
     }?;
     keep_session(&call);
     Ok(json)

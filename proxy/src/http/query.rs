@@ -8,7 +8,7 @@ use percent_encoding::percent_decode_str;
 
 use crate::http::error::{Error, Result};
 
-/// A message has at most 128 properties. This limit leaves room for all of them, and for as many keys.
+/// A message has at most 128 properties. This limit leaves room for all of them, and for as many message keys.
 const MAX_PARAMETERS: usize = 256;
 
 /// Decodes the escapes in a part of a URL. Unlike a browser, it refuses a `%` that starts no escape. This matters for
@@ -118,6 +118,7 @@ impl Query {
             .collect()
     }
 
+    /// Fails if a parameter has not been taken.
     pub(super) fn finish(self) -> Result<()> {
         let Some((name, _)) = self.parameters.first() else {
             return Ok(());

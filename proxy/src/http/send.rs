@@ -33,9 +33,8 @@ const IDEMPOTENCY_KEY: &str = "idempotency-key";
 const TRACE_PARENT: &str = "traceparent";
 /// The prefix of CloudEvents' headers.
 const CLOUD_EVENTS: &str = "ce-";
-/// A smaller value of the parameter `at` would lie in 1970. The sender has probably given seconds, so the value is
-/// refused.
-const LEAST_MILLISECONDS: i64 = 10_000_000_000;
+/// An earlier due time would lie in 1970. The sender has probably given seconds, so the value is refused.
+const EARLIEST_DUE_MS: i64 = 10_000_000_000;
 const BATCH_EXAMPLE: &str = r#"{"messages":[{"body":"hello"}]}"#;
 
 /// Generates the ids of messages sent over HTTP. An id includes an IP address, but every proxy uses the loopback
@@ -290,7 +289,7 @@ fn due_time(query: &mut Query) -> Result<Option<i64>> {
     let expected =
         "a time such as 2027-01-31T08:00:00Z (write + as %2B), or milliseconds since 1970";
     let at = query.parsed("at", expected, |text| match text.parse::<i64>() {
-        Ok(ms) => (ms >= LEAST_MILLISECONDS).then_some(ms),
+        Ok(ms) => (ms >= EARLIEST_DUE_MS).then_some(ms),
         Err(_) => Some(text.parse::<Timestamp>().ok()?.as_millisecond()),
     })?;
     match (after, at) {

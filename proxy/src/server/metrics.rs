@@ -105,7 +105,7 @@ impl Monitored for ProxyState {
     }
 }
 
-/// The metrics and health that an embedded proxy adds to those of its broker.
+/// The metrics and health that a proxy in a broker's process adds to those of the broker.
 pub(super) struct EmbeddedProxy(pub(super) Arc<ProxyState>);
 
 impl Monitored for EmbeddedProxy {
@@ -113,9 +113,9 @@ impl Monitored for EmbeddedProxy {
         Trouble::readiness(self.trouble())
     }
 
-    /// While the proxy drains for a shutdown, the broker counts as unready too. Any other problem is marked as
-    /// `waiting`: it is reported, but the broker stays ready, since it still serves the clients that do not use the
-    /// proxy.
+    /// While the proxy drains for a shutdown, the broker counts as unready too. Any other problem is reported, but
+    /// leaves the broker ready, since the broker still serves the clients that do not use the proxy. `waiting()` marks
+    /// a problem as one that does not affect readiness.
     fn trouble(&self) -> Option<Trouble> {
         if self.0.draining.is_cancelled() {
             return self.0.trouble();

@@ -107,8 +107,8 @@ impl Proxy {
             proxy.clone(),
         );
         let monitoring = monitoring.map_err(io::Error::other)?;
-        // Publish the port within this process. If a gRPC client connects to a broker's or name server's port by
-        // mistake, that server's warning can then name the right port.
+        // Tell the other servers of this process the proxy's port. If a gRPC client connects to a broker's or name
+        // server's port by mistake, that server's warning can then name the right port.
         grpc_client::name_proxy_port(address.port());
         let tasks = TaskTracker::new();
         let name_server_client = Client::new(ClientConfig {
@@ -171,8 +171,8 @@ impl Running {
         Arc::new(metrics::EmbeddedProxy(self.proxy.clone()))
     }
 
-    pub(crate) fn dismiss_clients(&self, dismisses: bool) {
-        self.proxy.gateway.dismissal.set(dismisses);
+    pub(crate) fn dismiss_clients(&self, is_dismissing: bool) {
+        self.proxy.gateway.dismissal.set(is_dismissing);
     }
 
     /// Like [`Running::stop`], but first serves for `grpcDrainMillis` with failing health checks, so that load

@@ -15,8 +15,8 @@ use tokio::time::sleep;
 
 use crate::transport::port::ProxyState;
 
-/// Reports until the proxy stops. Then sends a last report and closes the connections, which makes the name servers
-/// forget the proxy.
+/// Reports until the proxy stops. Then reports that it is stopping, and disconnects. After such a report, a name server
+/// forgets the proxy as soon as the connection ends.
 pub(crate) async fn run(
     proxy: Arc<ProxyState>,
     client: Client,

@@ -25,8 +25,8 @@ const MAX_OPEN_BATCHES: usize = 16;
 /// small, an item covers at most this many offsets.
 const ITEM_SPAN: i64 = 1024;
 
-/// The batches of one client on one connection. Each belongs to the call that has opened it, and ends if that call is
-/// cancelled.
+/// The batches of one client on one connection. Each batch belongs to the call that has opened it, and ends if that
+/// call is cancelled.
 #[derive(Default)]
 pub(crate) struct AckBatches(Mutex<Vec<Weak<Batch>>>);
 

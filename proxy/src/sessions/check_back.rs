@@ -12,12 +12,13 @@ use crate::wire::resource::added_namespace;
 use crate::wire::transaction_id::TransactionId;
 use crate::wire::{RecoverTransaction, Resource, TelemetryCommand};
 
-/// An upper bound on the bytes that the topic and the transaction id add to the message.
+/// An upper bound on the size of a check's topic and transaction id, which are sent with the transaction's message.
 const CHECK_OVERHEAD: usize = 1024;
 
-/// The broker addresses the check to any producer of the topic. That producer may have no open stream, or no code that
-/// answers checks. So if the `addressee` lacks a stream or has never sent a transaction, the proxy chooses among all
-/// its clients that publish to the topic and have a stream. It prefers a client that has sent transactions.
+/// The broker addresses the check to one arbitrary producer of the topic, the `addressee`. That producer may have no
+/// open stream. If it has never sent a transaction, it may also have no code that answers checks. In either case, the
+/// proxy chooses among all its clients that publish to the topic and have a stream, and prefers one that has sent
+/// transactions.
 pub(crate) fn forward_check(
     request: &Command,
     addressee: &Member,

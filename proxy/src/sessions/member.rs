@@ -23,7 +23,7 @@ pub(crate) struct Identity {
 
 #[derive(Clone, Copy)]
 pub(crate) struct SendRules {
-    /// The type of message that the topic is limited to.
+    /// The `message_type` that the topic is limited to.
     pub(crate) only_type: Option<i32>,
     pub(crate) has_dedup_window: bool,
 }
@@ -51,7 +51,7 @@ pub(crate) struct Activity {
     pub(crate) is_push: bool,
     pub(crate) subscriptions: BTreeMap<String, SubscribedTopic>,
     pub(crate) stream: Option<TelemetrySender>,
-    /// Counts the client's termination notices. Waiting receive calls end when this changes.
+    /// How often the client has announced that it is shutting down. Waiting receive calls end when this changes.
     pub(crate) terminations: u64,
     /// When the proxy last renewed the registration of this client, if it is an HTTP client.
     pub(crate) renewed: Option<Instant>,
@@ -72,22 +72,24 @@ impl Activity {
             .map(|subscription| subscription.data.clone())
     }
 
-    /// Whether the client has announced its termination, and has not registered again since.
+    /// Whether the client has announced that it is shutting down, and has not registered again since.
     pub(super) fn has_terminated(&self) -> bool {
         self.terminations > 0 && self.group.is_none() && self.published.is_empty()
     }
 }
 
-/// The client as brokers know it.
+/// The part of a session that describes the client.
 pub(crate) struct Member {
     pub(crate) identity: Identity,
     pub(crate) language: Language,
     pub(crate) version: String,
     /// When this proxy first saw the client.
     started_ms: i64,
+    /// Whether the proxy has logged that it ignores this client's namespace (`grpcEnableNamespaces` is off).
     pub(crate) has_warned_of_namespace: AtomicBool,
     pub(crate) subscription_bytes: ByteCount,
     pub(crate) activity: Mutex<Activity>,
+    /// Wakes the task that watches the client's rights at the brokers.
     pub(crate) topics_changed: Notify,
 }
 

@@ -1,8 +1,9 @@
 //! Remembers why a gRPC client was refused at startup, so that RocketMQ's Java SDK reports the real reason.
 //!
 //! A client starts by calling `QueryRoute` for its topics, and then sends its settings. If the proxy refuses the
-//! settings, the stream ends. The Java SDK tries twice more on the ended stream and reports only the last failure,
-//! which hides the reason. So the proxy repeats the original refusal in its answer to each retry's `QueryRoute`.
+//! settings, the stream ends. The Java SDK then repeats both steps twice, and reports only the last failure. It reuses
+//! the ended stream, so that failure would hide the reason. The proxy therefore fails each repeated `QueryRoute` with
+//! the original refusal.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -16,7 +17,7 @@ use crate::wire::status::{Refusal, Result};
 use crate::wire::{Resource, Settings};
 
 const MAX_CLIENTS: usize = 256;
-const MAX_TOPICS: usize = 1024;
+const MAX_TOPICS_PER_CLIENT: usize = 1024;
 
 struct RefusedStart {
     identity: Identity,
@@ -54,7 +55,7 @@ impl RefusedStarts {
         let topics = published.chain(entries.flat_map(|entry| &entry.topic));
         let start = RefusedStart {
             identity: identity.clone(),
-            topic_hashes: topics.take(MAX_TOPICS).map(hash_of).collect(),
+            topic_hashes: topics.take(MAX_TOPICS_PER_CLIENT).map(hash_of).collect(),
             refusal: Refusal::new(refusal.code, refusal.reason()),
             refused_at: Instant::now(),
         };

@@ -23,6 +23,7 @@ pub(crate) struct Session {
     sessions: Weak<Sessions>,
     pub(crate) member: Arc<Member>,
     pub(crate) brokers: Client,
+    /// Rotates the client's sends over the queues.
     pub(crate) queue_counter: AtomicUsize,
 }
 

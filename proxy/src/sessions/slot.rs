@@ -19,11 +19,12 @@ pub(crate) struct ClientSlot {
     slots: Weak<ClientSlots>,
     identity: Identity,
     pub(crate) ack_batches: AckBatches,
-    /// The first broker that has accepted the client's account. Other brokers may have other accounts.
+    /// The first broker that has accepted the client's account. If the client has no topics, the proxy watches this
+    /// broker to learn whether the account is deleted.
     authenticating_broker: OnceLock<Arc<str>>,
     is_admitted: AtomicBool,
-    /// Carries the refusal that has revoked this slot. Holding the receiver here makes the channel close when the slot
-    /// is dropped.
+    /// The slot is *revoked* when the client loses a right, and this channel then carries the refusal. Dropping the
+    /// receiver with the slot closes the channel, which ends the task of `revoke_after`.
     revocation: (
         watch::Sender<Option<Refusal>>,
         watch::Receiver<Option<Refusal>>,
@@ -91,8 +92,7 @@ impl ClientSlot {
         }
     }
 
-    /// Spawns `until_denied`, and revokes the slot with the refusal that it returns. The task ends early if the slot is
-    /// dropped.
+    /// Spawns `until_denied`, and revokes the slot with the refusal that it returns.
     pub(crate) fn revoke_after(
         self: &Arc<Self>,
         until_denied: impl Future<Output = Refusal> + Send + 'static,
@@ -134,7 +134,8 @@ struct SlotEntry {
 pub(crate) struct ClientSlots {
     sessions: Arc<Sessions>,
     bindings: Mutex<HashMap<Identity, SlotEntry>>,
-    /// Notified when a client on this connection is refused for lack of credentials or rights.
+    /// Notified when a client on this connection is refused for lack of credentials or rights. The connection may then
+    /// be closed to make room for others.
     pub(crate) refused: Notify,
 }
 
@@ -147,6 +148,7 @@ impl ClientSlots {
         })
     }
 
+    /// Finds or creates the session and the slot in which a call of this client runs.
     pub(crate) fn bind(
         self: &Arc<Self>,
         identity: Identity,

@@ -26,8 +26,8 @@ pub(crate) fn start_accepting(proxy: Arc<ProxyState>, listener: Listener, tasks:
         let accepting = accept(&proxy, listener, &tasks, &mut threads);
         context.stopping.run_until_cancelled(accepting).await;
         // A long poll at a broker may outlive the client call that started it. If the poll then gets messages, the
-        // proxy has to hand them back to the broker. So keep the connection threads running until all such polls have
-        // ended.
+        // proxy has to hand them back to the broker. So keep the connection threads running until the answers to such
+        // polls are overdue.
         let poll_drain_time = context.timings.poll + context.timings.poll_grace;
         drop((proxy, accept_loop_token));
         tasks.wait().await;

@@ -4,9 +4,10 @@
 //!
 //! Each byte of the value becomes the letter `x`, so frames keep their lengths and nothing is buffered.
 //!
-//! If the value was Huffman-coded, its Huffman flag is cleared, so the server sees a shorter value than the client
-//! sent. That is harmless for HPACK's dynamic table. The smaller entry only makes the server evict old entries later
-//! than the client does. Indexes count from the newest entry, so both sides still agree on them.
+//! If the value was Huffman-coded, its Huffman flag is cleared. The server then does not expand the value, and sees a
+//! shorter one than the client meant. That is harmless for HPACK's dynamic table. The smaller entry only makes the
+//! server evict old entries later than the client does. Indexes count from the newest entry, so both sides still agree
+//! on them.
 
 // RFC 9113, sections 3.4, 4.1, 6.2 and 6.10.
 const PREFACE_LEN: usize = 24;

@@ -60,8 +60,8 @@ impl Connection {
         })
     }
 
-    /// Runs hyper's `serving` future until the connection ends, is idle, stalls or is evicted, or the proxy stops or
-    /// dismisses its clients. If hyper has ended the connection with an error, returns that error.
+    /// Runs hyper's `serving` future until the connection ends, is idle, stalls or must make room for others, or the
+    /// proxy stops or dismisses its clients. If hyper has ended the connection with an error, returns that error.
     pub(super) async fn supervise<F: Future<Output = hyper::Result<()>>>(
         &self,
         serving: F,

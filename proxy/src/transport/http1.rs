@@ -23,6 +23,8 @@ use crate::wire::memory::CONNECTION_BYTES;
 pub(super) async fn serve(connection: &Arc<Connection>, mut stream: Peeked) {
     let context = &connection.proxy.context;
     let read_timeout = context.timings.request_read_timeout;
+    // hyper refuses a malformed request without giving a reason. The stream withholds that refusal, so that a better
+    // one can be written below.
     stream.correction = Correction::WithholdEmptyRefusal;
     let mut serving = http1::Builder::new()
         .timer(TokioTimer::new())

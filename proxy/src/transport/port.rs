@@ -24,7 +24,8 @@ pub(crate) struct ProxyState {
     /// The permits of `grpcMaxConnections`.
     pub(super) connection_permits: Arc<Semaphore>,
     pub(crate) counts: CallCounts,
-    /// When each kind of warning was last logged, for rate limiting.
+    /// For rate limiting: when the proxy last warned of a failed connection, of the connection limit, and of a PROXY
+    /// protocol header.
     last_failure_warning: Mutex<Option<Instant>>,
     pub(super) last_limit_warning: Mutex<Option<Instant>>,
     pub(super) last_header_warning: Mutex<Option<Instant>>,

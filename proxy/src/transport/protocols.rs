@@ -32,7 +32,7 @@ impl Protocol {
     fn of(first_bytes: &[u8]) -> Self {
         match first_bytes {
             [REMOTING_FIRST_BYTE] => Self::Remoting,
-            // HTTP/2 begins with `PRI`, and HTTP/1.1 with a method, such as `POST`.
+            // HTTP/2 begins with `PRI`, and HTTP/1.1 with a method, such as `POST`. So a `P` needs a second byte.
             b"PR" => Self::Http2,
             [b'A'..=b'Z' | b'a'..=b'z', ..] => Self::Http1,
             // Anything else goes to the HTTP/2 server too, which reports it as an error.
@@ -70,8 +70,8 @@ pub(super) async fn serve(
     }
 }
 
-/// Does the TLS handshake, and reads the bytes that identify the protocol. Returns `None` for a load balancer's check,
-/// or if the peer closes before it sends those bytes.
+/// Does the TLS handshake, and reads the bytes that identify the protocol. Returns `None` for a load balancer's health
+/// check, or if the peer closes before it sends those bytes.
 async fn open(proxy: &ProxyState, socket: TcpStream) -> io::Result<Option<Peeked>> {
     socket.set_nodelay(true)?;
     let mut start = [0; balancer_check::REQUEST_START.len()];
