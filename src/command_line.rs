@@ -289,7 +289,7 @@ pub(crate) fn log_config(level: &str) -> Result<LogConfig, String> {
 
 /// Returns whether every step succeeded.
 fn run_demo(what: Option<Demo>) -> Result<bool, String> {
-    // The demo reports its own errors, so warnings are not logged.
+    // Log no warnings, because the demo itself reports what goes wrong.
     let _logging =
         logging::init(&log_config("error")?, "minimq").map_err(|error| error.to_string())?;
     let runtime = tokio::runtime::Builder::new_current_thread()

@@ -12,8 +12,8 @@ const MARKER_FILE: &str = "minimq-data";
 /// A new file system already has this folder, so it does not count as an unrelated file.
 const LOST_AND_FOUND: &str = "lost+found";
 pub(crate) const ARCHIVE_FOLDER: &str = "archive";
-/// The brokers' `mappedFileSizeCommitLog`. A master and its slaves need the same value. A `minimq` folder can become a
-/// node's, so both programs use this value.
+/// The brokers' `mappedFileSizeCommitLog`. A master and its slaves need the same value. The folder of a plain `minimq`
+/// can become a node's, so both programs use this value.
 pub(crate) const LOG_FILE_SIZE: u64 = 64 << 20;
 
 /// Which folder a cluster uses.

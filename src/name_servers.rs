@@ -26,7 +26,9 @@ pub(crate) struct Setup {
     pub(crate) settings: Settings,
     /// Whether the name servers store a catalog. If so, even a single name server needs a Raft log.
     pub(crate) keeps_catalog: bool,
+    /// Where the name servers find the users (ACL 2.0), if those are enabled.
     pub(crate) users: Option<UserSettings>,
+    /// `None` in an embedded cluster.
     pub(crate) node: Option<InNode>,
     /// A description of the cluster's machines, which the name server reports to admin tools.
     pub(crate) deployment: Option<Deployment>,
@@ -51,12 +53,14 @@ pub(crate) fn server_folder(folder: &Path, index: usize) -> PathBuf {
     }
 }
 
+/// How many name servers have a Raft log in this data folder.
 pub(crate) fn count_raft_members(folder: &Path) -> usize {
     (0..)
         .take_while(|index| server_folder(folder, *index).join(RAFT_FOLDER).exists())
         .count()
 }
 
+/// Starts all name servers of an embedded cluster.
 pub(crate) fn start(
     count: usize,
     (host, ports): (IpAddr, Ports),
@@ -94,6 +98,7 @@ pub(crate) fn start(
     })
 }
 
+/// Starts or restarts one name server of an embedded cluster.
 pub(crate) fn start_one(
     index: usize,
     addresses: &[SocketAddr],
@@ -116,6 +121,7 @@ pub(crate) fn start_one(
     )
 }
 
+/// Starts a name server whose peers may be on other machines.
 pub(crate) fn start_member(
     group: &Group,
     (listen, metrics_port): (SocketAddr, u16),

@@ -20,8 +20,8 @@ mod role {
     pub(crate) use minimq_proxy::Running;
     pub(crate) use minimq_proxy::internal::dismiss_clients;
 
-    /// The callbacks with which `mqbroker --enable-proxy` checks and starts its proxy. `broker_file` returns the broker
-    /// configuration file that the proxy's JSON file names.
+    /// The callbacks with which `mqbroker --enable-proxy` checks and starts its proxy. `json_file` is the proxy's own
+    /// configuration file (option `-pc`). It may name the broker's file, which `broker_file` returns.
     pub(crate) const INSIDE_BROKER: Option<StartProxy> = Some(StartProxy {
         broker_file: |json_file| Ok(JsonFile::read(json_file)?.broker_file),
         check: |broker, json_file| {
@@ -38,6 +38,7 @@ mod role {
         },
     });
 
+    /// The hooks that this program provides to a proxy inside it.
     pub(crate) fn host(local: Option<&LocalBrokers>) -> Host {
         Host {
             release_free_memory: Some(minimq_store::internal::release_free_memory),
@@ -49,17 +50,17 @@ mod role {
         format!("the proxy does not start: {error}")
     }
 
-    /// Loads the proxy's configuration. Its JSON file (option `-pc`) overrides the broker's file, but not command-line
-    /// options and environment variables. The JSON file does not affect the broker itself.
+    /// Loads the proxy's configuration. The JSON file overrides the broker's file, but not command-line options and
+    /// environment variables. The JSON file does not affect the broker itself.
     fn load_with_file(
         broker: &Config<BrokerConfig>,
         json_file: Option<&Path>,
     ) -> Result<Config<ProxyConfig>, String> {
         let mut file_values = JsonFile::read(json_file)?.values;
         let broker_config = broker.to_arc();
-        // The proxy's file may repeat broker settings, such as `authenticationEnabled`. The proxy does not apply them,
-        // because the broker authenticates the proxy's clients. Drop each such setting if the broker has the same
-        // value.
+        // The JSON file may repeat broker settings. The proxy would refuse to start with `aclEnable` or
+        // `authenticationEnabled` on, because only brokers authenticate clients. So drop each broker setting that
+        // already has the same value at the broker.
         broker_config.show(&mut |key, broker_value| {
             if key.name == "aclEnable" || find_key::<ProxyConfig>(key.name).is_none() {
                 file_values.retain(|(name, value, _)| {

@@ -4,13 +4,8 @@
 //! There are two kinds of access control: *accounts* in an ACL file (`aclEnable`, as in RocketMQ 4), and *users*
 //! (`authenticationEnabled`, ACL 2.0).
 //!
-//! Name servers with access control accept only brokers that have suitable credentials. So access control cannot always
-//! be enabled for the name servers:
-//!
-//! 1. `Security::of` enables it if the brokers sign as an admin account of the ACL file. Otherwise the name servers
-//!    stay open, which `warning` reports.
-//! 2. If the name servers are to store passwords, they must not stay open. `protect_name_servers` is then called too.
-//!    It also accepts brokers that sign as a user, and fails if the name servers would still stay open.
+//! A name server with access control registers only brokers that sign their requests as an administrator. If the
+//! brokers lack such credentials, the name servers must run without access control.
 
 use minimq_broker::BrokerConfig;
 use minimq_broker::internal::{own_account, users_folder};
@@ -28,12 +23,14 @@ pub(crate) struct Security {
     /// The `tls.*` keys that were set explicitly. All servers must use the same values.
     pub(crate) tls: Settings,
     pub(crate) has_access_control: bool,
+    /// The credentials with which the brokers sign their own requests.
     pub(crate) account: Option<Credentials>,
     /// The name servers' access control settings. Empty if they run without access control.
     pub(crate) name_server_settings: Settings,
 }
 
 impl Security {
+    /// Enables access control at the name servers only if the brokers sign as an admin account of the ACL file.
     pub(crate) fn of(config: &Config<BrokerConfig>) -> Self {
         let broker_config = config.get();
         let mut security = Self {
@@ -44,17 +41,16 @@ impl Security {
                 .map(|(name, secret)| Credentials::new(name, &secret)),
             ..Self::default()
         };
-        // Protect the name servers only if the brokers sign as an admin. With any other account they could not
-        // register.
         if broker_config.broker.acl_enable && signs_as_admin(&broker_config) {
             security.name_server_settings = account_settings(&broker_config);
         }
         security
     }
 
-    /// Enables access control at the name servers if the brokers have it, or fails if that is impossible. Name servers
-    /// that keep a catalog need this, because it includes passwords. Returns the name servers' settings for ACL 2.0
-    /// users, or `None` if users are disabled.
+    /// Enables access control at the name servers if the brokers have it, or fails if that is impossible. Unlike in
+    /// `of`, the brokers may also sign as a user. Name servers with a catalog need this, because they store passwords.
+    ///
+    /// Returns the name servers' settings for users, or `None` if users are disabled.
     pub(crate) fn protect_name_servers(
         &mut self,
         first_broker: &BrokerConfig,

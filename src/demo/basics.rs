@@ -9,7 +9,7 @@ use super::filters::{EVERY_THIRD, FILTERED_GROUP};
 use super::seen::{consumer_from_beginning, sequence_id, start_recording};
 use super::{MESSAGES, StepResult, TOPIC, Tour, check, error_text, poll_until};
 
-/// Number of messages sent while the consumer group is offline.
+/// Number of messages sent while `FILTERED_GROUP` is offline.
 const EXTRA_MESSAGES: u32 = 20;
 
 impl Tour {

@@ -177,8 +177,8 @@ impl Tour {
             .client
             .producer("demo-transactions-producer")
             .transaction_checker(move |message| {
-                // Answer `Commit` only for the open transaction, and only the first time. On a slow disk the broker may
-                // also check the other two, or check this one twice, and each extra commit could deliver an extra
+                // Of the three transactions below, commit only "left open", and only once. On a slow disk the broker
+                // may also check the other two, or check this one twice, and each extra commit could deliver an extra
                 // message.
                 let label = body(&message);
                 let state = match label == "left open" && !checked_so_far.all().contains(&label) {

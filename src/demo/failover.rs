@@ -119,7 +119,7 @@ pub(crate) async fn run() -> Result<bool, String> {
         .await
         .map_err(error_text)?;
     let mut sent = Sent::default();
-    // Sends until `duration` has passed since the first acknowledgement. Returns how long that acknowledgement took.
+    // Sends until `duration` has passed since the first acknowledgement. Returns the time until that acknowledgement.
     let send = async |sent: &mut Sent, duration: Duration| {
         let (started, mut first_ack) = (Instant::now(), None);
         while first_ack.is_none_or(|since: Instant| since.elapsed() < duration) {

@@ -9,11 +9,11 @@ use minimq_protocol::body::FilterAttachment;
 use super::seen::{Seen, consumer_from_beginning, sequence_id, start_recording};
 use super::{MESSAGES, StepResult, TOPIC, Tour, check, error_text};
 
-/// The module of `filtersrv/examples` that keeps every third `SequenceId` above ten.
+/// Keeps a `SequenceId` that is a multiple of 3 and above 10.
 pub(super) const EVERY_THIRD: &str = include_str!("sequence_id.wat");
-/// The module that keeps a `price` of at most 100.
+/// Keeps a `price` of at most 100.
 const AFFORDABLE: &str = include_str!("price.wat");
-/// The module that keeps a `price` of at most its parameter `limit`.
+/// Keeps a `price` of at most its parameter `limit`.
 const LIMIT: &str = include_str!("limit.wat");
 pub(super) const FILTERED_GROUP: &str = "demo-every-third";
 

@@ -49,7 +49,7 @@ impl<'s> Certificate<'s> {
         replace_file(&folder.ca_certificates(), &key.authorities(), Readers::All)?;
         match certificate.issue(&key.active, certificate.issued_at) {
             // The disk is full, and the node has to run to free space. So start with the previous certificate, and
-            // backdate `issued_at`, so that `keep_valid` renews the certificate as soon as possible.
+            // mark it as old, so that `keep_valid` renews it as soon as possible.
             Err(KeyError::Write(error)) if error.lacks_space() && folder.certificate().exists() => {
                 certificate.issued_at = UNIX_EPOCH;
             }

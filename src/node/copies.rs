@@ -35,7 +35,7 @@ impl<'s> CopiesAdjuster<'s> {
     /// Changes the number of copies if that is due. Returns a problem if an operator has to act. Cancel safe.
     pub(super) async fn adjust(
         &mut self,
-        servers: &Roles<'_>,
+        roles: &Roles<'_>,
         member: &Membership,
     ) -> Result<(), Problem> {
         let (folder, majority) = (&self.settings.folder, self.settings.topology.majority());
@@ -48,7 +48,7 @@ impl<'s> CopiesAdjuster<'s> {
         folder
             .set_copies(majority)
             .map_err(|why| Problem::new(Impact::NotReady, ProblemKind::Disk, why))?;
-        servers.apply_min_in_sync_replicas();
+        roles.apply_min_in_sync_replicas();
         Ok(())
     }
 

@@ -173,10 +173,11 @@ impl NodeFolder {
         if is_new {
             record.write(&folder.path)?;
         }
-        // With `--key`, access control is on, but the first user is added only after the broker has started. A
-        // restarting broker concludes that its users are lost if it finds the revision file of replicated users, but no
-        // users file. So create an empty users file. Do not create it if the revision file exists already, because then
-        // the users really are lost.
+        // Once a broker has replicated its set's users, it keeps their revision in `USERS_REVISION_FILE`. If it later
+        // finds that file but no users file, it concludes that its users are lost.
+        //
+        // A new node has no users until the setup adds one, so it gets an empty users file to prevent a false alarm.
+        // If the revision file exists already, the users really are lost, and an empty file would hide that.
         let users = folder.users_folder().join(USERS_FILE);
         if options.key.is_some()
             && !users.exists()

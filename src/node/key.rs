@@ -1,8 +1,8 @@
-//! Creates, reads and rotates the cluster key. It holds a certificate authority (CA), the secret with which servers
-//! sign requests, and the first administrator's password.
+//! Creates, reads and rotates the cluster key. The key holds a certificate authority (CA), the secret with which
+//! servers sign requests, and the first administrator's password.
 //!
 //! The file is in Java's properties format. A CA and a secret form a *generation*. During a rotation the file has two
-//! generations. Servers accept both, but sign only with the *active* one.
+//! generations. Servers accept both, but sign only with the *active* one, which the file calls `used`.
 
 use std::io::{self, ErrorKind, Read};
 use std::os::unix::fs::PermissionsExt;

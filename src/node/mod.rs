@@ -93,9 +93,9 @@ async fn serve(options: &Options) -> Result<(), String> {
 
     let mut certificate = Certificate::install(&settings).map_err(|error| error.to_string())?;
     let peer_checker = PeerChecker::new(&settings)?;
-    let address = minimq_broker::internal::access_address(&config.get());
+    let advertised = minimq_broker::internal::access_address(&config.get());
     peer_checker
-        .warn_of_address_conflict(address.as_deref())
+        .warn_of_address_conflict(advertised.as_deref())
         .await;
     let mut roles = Roles::start(&settings, config).await?;
     drop(slow_start_guard);

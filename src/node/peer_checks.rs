@@ -30,7 +30,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 enum PeerProblem {
     Unreachable,
     DifferentKey,
-    /// The peer closes connections without TLS, as a node with a cluster key does.
+    /// The peer closes connections that do not use TLS, as a node with a cluster key does.
     OnlyPeerHasKey,
     /// The peer's certificate is expired or not yet valid by this machine's clock.
     CertificateOutOfDate,
@@ -59,8 +59,8 @@ impl<'s> PeerChecker<'s> {
         Ok(Self { settings, client })
     }
 
-    /// Warns if another set uses `--advertise`, while this node advertises no `address` or the same one. The other
-    /// set's classic clients would then get no route for any topic with queues at this node's set.
+    /// Warns if another set uses `--advertise`, and this node's advertised `address` is missing or equals that set's.
+    /// The other set's classic clients would then get no route for any topic with queues at this node's set.
     pub(super) async fn warn_of_address_conflict(&self, address: Option<&str>) {
         let topology = &self.settings.topology;
         if topology.is_in_first_set() {
@@ -71,8 +71,8 @@ impl<'s> PeerChecker<'s> {
             let answer = self.client.call(&peer, request, CONNECT_TIMEOUT).await;
             Topology::from_json(&answer.ok()?.body).ok()
         });
-        let known = join_all(answers).await.into_iter().flatten();
-        let conflict = known.flat_map(|known| known.sets).find_map(|(name, set)| {
+        let views = join_all(answers).await.into_iter().flatten();
+        let conflict = views.flat_map(|view| view.sets).find_map(|(name, set)| {
             address_conflict(&topology.set, address, &name, set.advertised.as_deref())
         });
         if let Some(conflict) = conflict {

@@ -99,7 +99,7 @@ fn with_ports(lists: &[PeerList], port: Option<u16>) -> Result<Vec<Peer>, String
     }
 }
 
-/// A node's host and base port. Its name server, if any, has this address.
+/// A node's host, and the port from which its other ports are derived. Its name server, if any, has this address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Peer {
     pub(super) host: String,
@@ -147,6 +147,7 @@ pub(super) struct NodeTopology {
     pub(super) slot: usize,
     /// The nodes of `--join`. `None` if this node belongs to the first set.
     first_set_peers: Option<Vec<Peer>>,
+    /// The name of this node's broker set.
     pub(super) set: String,
     pub(super) listen: IpAddr,
     /// The addresses to which `--peers` and `--join` resolved at startup.
@@ -188,14 +189,13 @@ impl NodeTopology {
         };
         let local_ip =
             local_address(options, &addresses[slot]).unwrap_or(Ipv4Addr::LOCALHOST.into());
-        // Choose the listen address. If the whole cluster is on loopback, listen only there. Otherwise listen on all
-        // IPv4 or all IPv6 addresses, depending on which version reaches the peers.
-        //
-        // Debian maps a machine's own name to loopback, although other machines can reach it by that name. So loopback
-        // counts only if this node is listed as a literal address or as `localhost`.
+        // If the whole cluster is on loopback, listen only there. Otherwise listen on all IPv4 or all IPv6 addresses,
+        // whichever version `outward_ip` has.
         let are_all_on_loopback = addresses
             .iter()
             .all(|found| found.iter().any(IpAddr::is_loopback));
+        // Debian resolves a machine's own name to loopback, although other machines can reach it by that name. So this
+        // node is confined to loopback only if it is listed as a literal loopback address or as `localhost`.
         let is_literal_or_localhost = !is_machine_name(&peers[slot].host);
         let outward_ip = match local_ip.is_loopback() && !is_literal_or_localhost {
             true => own_ip_towards(&listed).await,

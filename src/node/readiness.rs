@@ -107,8 +107,8 @@ impl<'s> ReadinessMonitor<'s> {
         }
         roles.problems.send_replace(problems);
         if !self.has_been_ready {
-            // Report root causes first: problems of set membership, then the broker's other problems (such as a full
-            // disk), then those of the setup.
+            // Report root causes first, so begin with the problems of set membership. `health` then lists the broker's
+            // own problems (such as a full disk), and after them `roles.problems`, which includes those of the setup.
             let mut problems = member_problems
                 .problems
                 .into_iter()
@@ -170,14 +170,14 @@ impl<'s> ReadinessMonitor<'s> {
 
     fn announce_if_persistent(&mut self, reason: String) {
         match &mut self.not_ready {
-            Some(wait) if wait.reason == reason => {
-                if !wait.is_announced && wait.since.elapsed() > ANNOUNCE_AFTER {
+            Some(state) if state.reason == reason => {
+                if !state.is_announced && state.since.elapsed() > ANNOUNCE_AFTER {
                     ready::announce(format_args!("not ready: {reason}"));
-                    wait.is_announced = true;
+                    state.is_announced = true;
                 }
             }
-            wait => {
-                *wait = Some(NotReadyState {
+            state => {
+                *state = Some(NotReadyState {
                     reason,
                     since: Instant::now(),
                     is_announced: false,
@@ -203,7 +203,8 @@ impl<'s> ReadinessMonitor<'s> {
     }
 }
 
-/// Sends the proxy's clients to other nodes while this node is cut off, or its site is *fenced* (closed for clients).
+/// Sends the proxy's clients away while this node is cut off, or while the cluster is *fenced*: closed to clients,
+/// because a cluster at a second site takes over.
 async fn watch_isolation(roles: &Roles<'_>) -> Infallible {
     let mut last_in_touch = Instant::now();
     loop {

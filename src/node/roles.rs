@@ -74,7 +74,9 @@ pub(super) struct Roles<'s> {
     pub(super) broker: Option<minimq_broker::broker::Running>,
     filter_server: Option<filter_servers::Running>,
     proxy: Option<proxy::Running>,
+    /// Lets the proxy reach this node's broker without a socket.
     local_brokers: LocalBrokers,
+    /// Whether the broker has lost contact with its set. `ReadinessMonitor` updates this.
     pub(super) is_cut_off: Cell<bool>,
     /// What keeps the node from being ready. The health endpoints of the broker and the name server report these
     /// problems too.
@@ -179,6 +181,7 @@ impl<'s> Roles<'s> {
         }
     }
 
+    /// While `dismisses` is set, the proxy ends its clients' connections, so that they move to other nodes.
     pub(super) fn dismiss_clients(&self, dismisses: bool) {
         if let Some(proxy) = &self.proxy {
             crate::proxy::dismiss_clients(proxy, dismisses);
@@ -195,6 +198,7 @@ impl<'s> Roles<'s> {
     pub(super) async fn next_restart_request(&self) -> Result<Restart, String> {
         let name_server = async { Some(self.name_server.as_ref()?.ended().await) };
         let broker = async {
+            // The broker requests a restart by cancelling this token.
             self.broker.as_ref()?.broker.start_again.cancelled().await;
             Some(())
         };

@@ -53,8 +53,8 @@ impl Settings<'_> {
         )
     }
 
-    /// The TLS keys that all roles share. Peers do not verify host names, so they must trust no CA but the cluster's
-    /// own.
+    /// The TLS settings that all roles share. The roles do not verify each other's host names, so they must trust no CA
+    /// but the cluster's own.
     pub(super) fn tls_settings(&self) -> Pairs {
         let mode = self.options.setting("tls.server.mode");
         if self.key.is_none() {
@@ -90,7 +90,7 @@ impl Settings<'_> {
             .into_iter()
             .chain(topology.known_addresses.iter().copied())
             .map(|ip| ip.to_string());
-        let proxies = Vec::from_iter(
+        let trusted_proxies = Vec::from_iter(
             ["127.0.0.1".to_owned(), "::1".to_owned()]
                 .into_iter()
                 .chain(machines),
@@ -99,8 +99,8 @@ impl Settings<'_> {
             setting("brokerName", &topology.set),
             setting("brokerIP1", &topology.local_peer().host),
             setting("grpcServerPort", ports.proxy()),
-            // Always start with a majority, because the broker reads this value at startup to decide, once, whether it
-            // uses quick failover. If new peers are still copying the log, the node lowers the value afterwards.
+            // Always start with a majority, because `quickFailover` takes effect only if this value is above 1 when the
+            // broker starts. If new peers are still copying the log, the node lowers the value afterwards.
             setting(MIN_IN_SYNC, topology.majority()),
             setting("flushDiskType", "SYNC_FLUSH"),
             setting("cleanFileForciblyEnable", false),
@@ -108,7 +108,7 @@ impl Settings<'_> {
             setting("traceTopicEnable", true),
             setting("autoDeleteUnusedStats", true),
             setting("logLevel", "warn"),
-            setting("trustedProxies", proxies.join(",")),
+            setting("trustedProxies", trusted_proxies.join(",")),
             setting("metricsExporterType", "PROM"),
             setting("metricsPromExporterPort", ports.metrics(Some(0))),
         ];
@@ -153,14 +153,14 @@ impl Settings<'_> {
             return Err("--set tls.server.mode=disabled: nodes with a key reach each other over TLS. Use permissive, or \
                         --insecure".to_owned());
         }
-        let mut user = Sources::default().with_environment();
+        let mut operator_keys = Sources::default().with_environment();
         for (key, value) in self.options.settings() {
-            user.set_key(key, value);
+            operator_keys.set_key(key, value);
         }
         let sources = BrokerSources {
             program: Program::Node,
             presets: self.broker_defaults(),
-            user,
+            user: operator_keys,
             fixed: self.derived_broker_keys(),
             objection: &|key, _| why_variable_is_ignored(key),
         };
@@ -212,8 +212,8 @@ impl Settings<'_> {
     ) -> Result<minimq_namesrv::Running, String> {
         let topology = &self.topology;
         let mut settings = self.shared_settings(broker);
-        // Without this key, RocketMQ's producers would move the message keys of ordered topics to other broker sets
-        // during a failover.
+        // Without this setting, stock producers would send an ordered topic's messages to other broker sets during a
+        // failover, and so break their order.
         settings.push(setting("orderMessageEnable", true));
         let deployment = self.deployment(broker);
         let setup = Setup {
@@ -253,15 +253,15 @@ impl Settings<'_> {
 
     /// The proxy's configuration: the broker's, with the proxy's own server certificate if the options give one.
     pub(super) fn proxy_config(&self, broker: &BrokerConfig) -> BrokerConfig {
-        let mut keys = broker.clone();
+        let mut config = broker.clone();
         if let Some(certificate) = &self.options.proxy_cert {
             // The proxy still presents the node's certificate when it connects to other servers.
-            (keys.client_tls.cert, keys.client_tls.key) =
-                (keys.tls_cert.take(), keys.tls_key.take());
-            (keys.tls_cert, keys.tls_key) =
+            (config.client_tls.cert, config.client_tls.key) =
+                (config.tls_cert.take(), config.tls_key.take());
+            (config.tls_cert, config.tls_key) =
                 (Some(certificate.clone()), self.options.proxy_key.clone());
         }
-        keys
+        config
     }
 }
 

@@ -14,13 +14,13 @@ use super::roles::Roles;
 use super::settings::Settings;
 
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// Minimum time between runs of `cluster init`. That command succeeds even if the broker cannot apply the catalog, as
-/// on a full disk. Without this pause, the command would then be repeated constantly, and fill the audit log.
+/// Minimum time between calls of `init_catalog`. A call succeeds even if the broker cannot apply the catalog, as on a
+/// full disk. Without this pause, the call would then be repeated constantly, and fill the audit log.
 const REPEAT_INIT_AFTER: Duration = Duration::from_secs(15);
 
 pub(super) struct Setup<'s> {
     settings: &'s Settings<'s>,
-    /// When `mqadmin cluster init` has last succeeded.
+    /// When `init_catalog` has last succeeded.
     last_init: Option<Instant>,
     failure: Option<Failure>,
     is_done: bool,
@@ -62,9 +62,9 @@ impl<'s> Setup<'s> {
         }
         self.failure = None;
         match self.take_steps(roles, member).await {
-            Ok(missing) => {
-                self.is_done = missing.is_none();
-                missing
+            Ok(reason_to_wait) => {
+                self.is_done = reason_to_wait.is_none();
+                reason_to_wait
             }
             Err(reason) => {
                 self.failure = Some(Failure {
@@ -157,8 +157,8 @@ impl<'s> Setup<'s> {
             )
             .await?
             {
-                // `cluster init` warns of sets that have not joined the catalog. Info level suffices, because the nodes
-                // of such a set report that themselves.
+                // The warnings name sets that have not joined the catalog. Info level suffices, because the nodes of
+                // such a set report that themselves.
                 tracing::info!("{warning}");
             }
             self.last_init = Some(Instant::now());
