@@ -69,12 +69,13 @@ pub fn lost_journal_end(store: &Store) -> Option<Range<i64>> {
         log_range.end >= queue_end && log_range.start >= store.log().min_offset().get()
     };
     let damaged_ranges = store.log_store().damage().ranges();
-    let with_journal_topic = damaged_ranges
-        .iter()
-        .map(DamagedRange::log_range)
-        .filter(|log_range| {
-            may_be_last_record(log_range) && contains_journal_topic(store, log_range)
-        });
+    let with_journal_topic =
+        damaged_ranges
+            .iter()
+            .map(DamagedRange::log_range)
+            .filter(|log_range| {
+                may_be_last_record(log_range) && contains_journal_topic(store, log_range)
+            });
     flushed_candidates
         .chain(pre_recovery.last_damaged_record.clone())
         .filter(may_be_last_record)

@@ -62,10 +62,7 @@ pub enum Finding {
         entry: QueueEntry,
     },
     /// A queue has entries for messages of a deleted topic. The next start removes them.
-    DeletedTopic {
-        queue: (String, i32),
-        entries: u64,
-    },
+    DeletedTopic { queue: (String, i32), entries: u64 },
     /// An index file contradicts itself.
     IndexFile { path: PathBuf, reason: String },
     /// The index lacks a key of a message, but has later keys.
