@@ -27,7 +27,7 @@ const COMPLETION: CommandSpec = CommandSpec {
     run: &Run::offline(async |_, args: &CompletionArgs| Ok(script(args, parsers()))),
 };
 
-/// All commands by family, in the order of the help.
+/// The flat commands by family, in the order of the help.
 pub(crate) fn families() -> Vec<(&'static str, Vec<&'static CommandSpec>)> {
     let family =
         |name, parts: &[&'static [CommandSpec]]| (name, parts.iter().copied().flatten().collect());
@@ -176,6 +176,7 @@ const NOUN_VERB_EQUIVALENTS: &[(&str, &str)] = &[
 
 /// The noun and the verb that do the job of a flat command.
 pub(crate) fn verb_for(flat: &str) -> Option<String> {
+    // Look for a verb that is another name of the flat command. If several nouns have one, the last noun wins.
     let alias = NOUNS.iter().rev().find_map(|noun| {
         let (verb, _) = verbs(noun).find(|(_, spec)| spec.name == flat && !noun.owns(spec))?;
         Some(format!("{} {verb}", noun.name))
@@ -237,7 +238,8 @@ pub(crate) fn similar_flat_command(name: &str) -> Option<&'static str> {
 }
 
 /// Splits a command line into its flat command and the remaining words. The name may be typed as two words in either
-/// order: `create topic` and `topic create` both find `createTopic`.
+/// order: `cluster list` and `list cluster` both find `clusterList`. `dispatch::resolve` chooses between this reading
+/// and that as a noun with a verb.
 pub(crate) fn split_command(words: &[String]) -> Option<(&'static CommandSpec, &[String])> {
     let (first, rest) = words.split_first()?;
     let two_word_match = rest.split_first().and_then(|(second, rest)| {

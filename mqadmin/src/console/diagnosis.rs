@@ -1,5 +1,5 @@
-//! The diagnosis page. A diagnosis may take many seconds, so it runs in the background; a request waits only briefly
-//! for it, and the page shows the last result.
+//! The diagnosis page. A diagnosis may take many seconds, so it runs in the background. A request waits briefly for the
+//! result. If the diagnosis is still running then, the page says so, and reloads itself.
 
 use std::rc::Rc;
 
@@ -133,8 +133,8 @@ fn render_findings(diagnosis: &Diagnosis, fields: &Fields) -> Markup {
 
 pub(super) async fn page(site: &Rc<Site>, fields: &Fields) -> Result<Page, Failure> {
     let diagnoses = &site.diagnoses;
-    // A page for one kind of finding does not start a new diagnosis. The user came to it from the overview of the last
-    // result, and expects the same findings.
+    // A page for one kind of finding does not start a new diagnosis. The user came to it from the page with all kinds,
+    // and expects the same findings.
     if diagnoses.needs_refresh() && fields.get("kind").is_empty() || !fields.get("again").is_empty()
     {
         start_diagnosis(site);

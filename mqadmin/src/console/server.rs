@@ -33,7 +33,7 @@ const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; style-src 'self'; img
 
 /// Whose account signs the requests to the cluster.
 pub(super) enum Accounts {
-    /// The console's own account, if it has one.
+    /// All visitors share the console's own account, if it has one, and so share one `Site`.
     Own(SampledSite),
     /// The account with which each visitor has signed in.
     PerVisitor(Box<Logins>),

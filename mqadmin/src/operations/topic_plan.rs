@@ -55,8 +55,8 @@ impl TopicPlan<'_> {
                         "{risk}: if you mean that, use `mqadmin topic alter {name}`"
                     )));
                 }
-                // Do not refuse if another risk leads to a resize, which keeps the removed queues readable until they
-                // are consumed.
+                // Removing queues with unconsumed messages is refused, unless the change is made by a resize. A resize
+                // keeps those queues readable until their messages are consumed.
                 Reaction::Refuse if !resizes => {
                     return Err(Failure::Refused(format!(
                         "topic {name} is not changed: {risk}"

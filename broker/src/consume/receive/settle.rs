@@ -50,11 +50,11 @@ impl GroupWorker {
                 )
             };
             let outcomes: Vec<_> = jobs.iter().map(&mut plan).collect();
-            if let Some(end) = self
-                .write(steps, || self.in_flight_versions() == version)
-                .transpose()
-            {
-                break (end, outcomes);
+            match self.write(steps, || self.in_flight_versions() == version) {
+                Ok(Some(journal_end)) => break (Ok(journal_end), outcomes),
+                Err(refusal) => break (Err(refusal), outcomes),
+                // The messages in flight have changed since the planning, so plan again.
+                Ok(None) => {}
             }
         };
         for ((.., answer), outcome) in jobs.into_iter().zip(outcomes) {
@@ -128,11 +128,13 @@ impl GroupWorker {
             Settlement::Acknowledge => return Ok(Step::End(offsets)),
             Settlement::Delay {
                 ms,
-                counts_as_attempt,
-            } => (
-                *ms,
-                run.attempts.saturating_sub((!counts_as_attempt).into()),
-            ),
+                counts_as_attempt: true,
+            } => (*ms, run.attempts),
+            // The delivery was counted as an attempt when it began, so take that back.
+            Settlement::Delay {
+                ms,
+                counts_as_attempt: false,
+            } => (*ms, run.attempts.saturating_sub(1)),
             Settlement::Retry {
                 ms,
                 max_retries,
