@@ -22,15 +22,24 @@
 //!
 //! `docs/concepts/how-it-works.md` and the architecture page define most terms. Several modules also use the following.
 //!
+//! In several layers:
+//!
+//! - A *round* is one pass of a background task's loop, such as the loop that delivers timers or uploads to the
+//!   archive.
+//! - A *marker* is one of three things. In the journal, it is the change `CopiesFollow`, which tells a new master to
+//!   search the log after it for copies of waiting messages. In the archive, it is the object that names the only set
+//!   that may write there. In a store's folder, it is a file that a restore from a backup has left.
+//!
 //! Replication:
 //!
 //! - The *members* of a broker set are its master and its slaves.
 //! - An *epoch* is one master's numbered term. The word also names the part of the log that the master wrote in that
 //!   term.
+//! - A *handover* is a planned transfer of the master role to a slave.
 //! - The *in-sync set* is like Kafka's ISR. A record is *confirmed* once all members of that set have it. The
 //!   *confirmed offset* is the high watermark, up to which consumers may read.
 //! - A *lease* is a slave's promise to its elected master not to become master for some time.
-//! - A *report* is a broker's heartbeat to the name servers that elect masters.
+//! - A *report* is a broker's regular request to the name servers that elect masters. `ha` also calls it a *heartbeat*.
 //! - A record is *dispatched* once it is in its consume queue.
 //! - A *standby* is a copy of a set at a second site. When that site takes over, a *fence* in the catalog closes the
 //!   first site to producers and consumers.
@@ -40,19 +49,28 @@
 //!
 //! - The *tables* are the in-memory state that is built from the journal. A *snapshot* is a full copy of them in the
 //!   journal. A *gap* in the journal is a record that cannot be applied.
+//! - A record that is still needed, such as the newest snapshot, *pins* its log file, which then cannot be deleted.
 //! - The *exports* are copies of the tables in RocketMQ's JSON files in `config/`.
 //! - A set that has *joined* the catalog keeps a *local copy* of it, and *follows* it by applying its changes to the
 //!   tables. A deleted topic leaves a *tombstone* in the catalog. A set that is being taken out of service is
 //!   *draining*, and then *retired*.
+//! - The catalog's *revision* is a number that rises with each change. The users that a master sends to its slaves have
+//!   revisions of their own.
+//! - In `catalog`, an entry is *pending* while it cannot be fully applied, and the *verdict* says whether the name
+//!   servers' catalog continues the local copy.
 //! - A *broker key* (or *cluster key*) is a configuration key that the catalog sets for brokers. Such keys form an
 //!   *overlay*, which hides the local values.
 //!
 //! Consuming:
 //!
-//! - To *receive* is to consume by POP. A delivered message is *in flight*, and hidden for its *invisible time*.
+//! - To *receive* is to consume by POP. A delivered message is hidden for its *invisible time*. Its *holder*, if it has
+//!   one, is the consumer for which the broker renews that time as long as the consumer is alive.
+//! - A *worker* is the task that serves the receives and acknowledgements of one group and topic.
 //! - A receiving group's *cursor* is the first offset of a queue that it has not read. A message below it is *pending*
 //!   until it *ends*, by being acknowledged or dead-lettered. Pending messages are kept as *runs* of consecutive
 //!   offsets, and each change of them is a *step*.
+//! - A pending message is *in flight* once it has been delivered. The *in-flight state* (with the cursors) and the
+//!   *in-flight limits* cover all pending messages, delivered or not.
 //! - A *seek* is a move of a group's offset that its consumers have yet to follow.
 //! - A *late start* happens when a group without offsets starts to read a topic, and skips its oldest messages.
 //! - A group has *dropped* a topic if it still has offsets there, but no longer subscribes to it.
@@ -62,8 +80,12 @@
 //!
 //! Producing:
 //!
-//! - A *waiting* message is in an internal queue until a *copy* of it is appended to its topic. It is a *timer* (a
-//!   message with a due time), a message with a delay level, or a half message. To *recall* a timer is to cancel it.
+//! - A *waiting* message is in an internal queue until it is delivered to its topic. It is a *timer* (a message with a
+//!   due time), a message with a delay level, or a half message. To *recall* a timer is to cancel it.
+//! - A *copy* of a waiting message is a new record of it, either in its topic, which delivers it, or in an internal
+//!   queue, where it goes on waiting. To *move* the message is to append the second kind, so that its old log file can
+//!   be deleted.
+//! - The *progress* of waiting messages is the part of the tables that says which of them no longer wait.
 //! - A *half message* is the message of an open transaction, and an *op message* marks it as committed or rolled back.
 //!   A *check* asks the producer for the outcome.
 //! - A deduplication *window* is the in-memory index of one topic's recent messages.
@@ -78,6 +100,8 @@
 //!   younger than its timestamps say.
 //! - A *segment* is an immutable object in the archive, with one topic's messages from a range of the log. It is
 //!   *listed* while readers use it, and then *retired* until it is deleted.
+//! - A topic's *manifest* is an object in the archive with what a restore needs besides the segments, such as the
+//!   topic's settings and low watermark.
 //! - A *gap* in the archive is a range of queue offsets that are in no segment. Readers skip a gap that is recorded as
 //!   *lost*. Any other gap is a *hole*, at which they get an error.
 #![recursion_limit = "256"]
