@@ -44,13 +44,16 @@
 //! | pull mode | The default: members divide the queues among themselves, *rebalance* when one joins or leaves, and *commit* their offsets. |
 //! | receive mode | RocketMQ's POP: any member may get any message, and acknowledges it separately. The broker hides a delivered message for its *invisible time*, and then delivers it again unless it was acknowledged. |
 //! | retry topic, dead letter | A failed message comes again later, in pull mode through the group's *retry topic*. After its last attempt it is a *dead letter*, which waits in the topic `%DLQ%GROUP` for an operator. |
+//! | producer group | The name under which brokers know a producer. |
 //! | message group | Messages that keep their order, such as the events of one purchase. |
 //! | unique id, offset id | The producer gives a message its *unique id*. The broker gives each stored copy an *offset id*, made of the broker's address and a position in its log. |
 //! | timed message, delay level | A *timed* message has its own delivery time. A *delay level* selects one of the broker's fixed delays instead. |
 //! | half message, checker | The *half message* of an open transaction is hidden from consumers. If the broker gets no decision, it asks the producer's *checker*. |
 //! | filter server | A process beside a broker that runs WebAssembly filters. |
 //! | deployed, attached | A *deployed* filter is stored at the brokers under a name and version. An *attached* filter is set there for one group and topic, so the members need no change. |
+//! | attribute | A named setting of a topic, a group or an account, such as a topic's `dedup.window`. |
 //! | quota | A broker's rate limit for a topic, a group or an account. |
+//! | order configuration | A fixed list of a topic's brokers and their queue counts, for ordered sends. |
 //! | namespace | A prefix that a client [can add](ClientBuilder::namespace) to the names of all its topics and groups. |
 //!
 //! # Which consumer to take
@@ -111,15 +114,35 @@
 //!
 //! Begin with [`client`](Client) and `core`, the state that a client's producers and consumers share. Continue with
 //! [`route`], then `producer/` and `consumer/`, whose pure parts are [`rebalance`] and `process_queue`. [`admin`] is
-//! independent of these. The code has a few more terms:
-//!
-//! - Broker id 0 is the master of a set.
-//! - A broker's *fingerprint* identifies it, so that a client notices an address that leads to another cluster.
-//! - Brokers can create a topic at its first send, by copying a *template* topic. Until then the client uses a
-//!   *provisional* route, derived from the template's route.
-//! - A *lost* master has disappeared from a topic's route, and is expected to return.
-//! - A topic's *order configuration* is a fixed list of its brokers and their queue counts, which the name servers keep
-//!   for ordered sends.
+//! independent of these.
+
+// Terms of the code. The `mod.rs` of each folder named below has more.
+//
+// - A *refusal* is a server's answer with an error code (`Error::Refused`), unlike a timeout or a network error.
+// - A broker's *fingerprint* identifies it, so that a client notices an address that leads to another cluster.
+// - A *provisional* route stands in for that of a topic which brokers will create at its first send.
+// - A *lost* master has disappeared from a topic's route, and is expected to return.
+//
+// In `consumer/`:
+// - The *membership* is the state that all tasks of one consumer share.
+// - Each part of a consumer's work, such as a topic, a queue or a broker, reports its health through an *indicator*.
+// - The *budget* limits the bytes of the message bodies that a consumer holds, in all its queues together.
+// - A consumer is *polled* if the application asks it for messages, instead of giving it a handler.
+// - A queue's *start offset* is where the group begins in it, such as the queue's end for a new group.
+//
+// In `consumer/pulling/`:
+// - A queue's *slot* is the state that lasts as long as the queue is assigned to this consumer, even across a seek.
+// - Before a seek, or before the consumer gives it up, a queue *drains*: only the messages in progress may finish.
+// - The *lease* says whether the consumer can still be sure that it holds a queue's lock at the broker.
+//
+// In `consumer/receiving/`:
+// - A *source* is one topic at one broker.
+// - To *settle* a message is to acknowledge, retry or reject it, or to give it back before the application has seen it.
+//
+// In `producer/`:
+// - An in-flight *permit* is a unit of the semaphore that limits a producer's concurrent sends to `max_in_flight`.
+// - A broker is *hung* if a send to it has timed out, and it has not answered since.
+
 #![forbid(unsafe_code)]
 
 pub mod admin;

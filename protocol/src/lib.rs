@@ -10,13 +10,20 @@
 //!
 //! A number in parentheses after a request's name is its code. "4.x" and "5.x" are releases of Apache RocketMQ. Several
 //! modules use these terms:
-//! - The *ext fields* are the key-value pairs in the header of a request or an answer. The *remark* is the header's
-//!   free text, usually an error message.
-//! - A *record* is a message as it is stored in the commit log. Its *flag word* is RocketMQ's `sysFlag`.
+//! - A *command* is a request or an answer. A *frame* is one command on the wire: its length, header and body.
+//! - The *ext fields*, often just called header fields, are the key-value pairs in a command's header. The *remark* is
+//!   the header's free text, usually an error message.
+//! - A *record* is a message as it is stored in the commit log. Its *flag word* is RocketMQ's `sysFlag`, its *store
+//!   time* is when the broker stored it, and its *seal* is a checksum of the whole record at the end of its properties.
 //! - A message has two ids. Its producer assigns the *unique key*. Its broker assigns the *offset id*, which encodes
 //!   the broker's address and the record's log offset.
 //! - A *half message* belongs to a transaction that is not committed yet. A *timed message* waits for the time that its
 //!   producer has requested, and can be *recalled* (cancelled) until then.
+//! - A *delay level* is a number that selects one of the broker's fixed delays.
+//! - A *retry topic*, whose name begins with `%RETRY%`, holds the failed messages that a group is to get again.
+//! - *POP* is RocketMQ's name for receive mode.
+//! - An *account* is an identity that signs requests: one listed in `plain_acl.yml`, or a user of RocketMQ 5.x's kind.
+//! - An *attribute* is a key-value setting of a topic, a group or an account, such as `dedup.window`.
 //! - An operator *deploys* a filter, a WebAssembly module, under a name and version. An *attachment* applies such a
 //!   filter, or an expression, to the messages that one group gets from one topic.
 //! - The *archive* is the bucket or folder to which a broker copies the messages that must outlive its commit log.
@@ -25,6 +32,16 @@
 //! - A broker's *runtime table* is its key-value answer to `GET_BROKER_RUNTIME_INFO`. The header field `bname` is the
 //!   name of the broker set for which a request is meant.
 //! - In RocketMQ's *unit mode*, a deployment is partitioned into named *units*.
+//!
+//! In `internal/catalog/`:
+//! - An *entry* is one key of the catalog with its value, such as the settings of a topic.
+//! - The catalog's *revision* is a number that rises with each change.
+//! - A *tombstone* is an entry that tells all broker sets to delete a topic.
+//!
+//! In `internal/sql/`:
+//! - A *selector* is the SQL expression of a consumer's subscription, which tests a message's properties.
+//! - A *where expression* is the SQL expression of an attachment or of `--where`, which can also test a JSON body.
+//! - A *mismatch* is a value whose type does not fit a where expression, such as a text compared with a number.
 #![forbid(unsafe_code)]
 
 #[doc(hidden)]

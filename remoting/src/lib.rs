@@ -7,6 +7,9 @@
 //!
 //! Terms of this crate:
 //!
+//! - A *frame* is one request or answer as it is sent: its length, header and body.
+//! - The *peer* is the other end of a connection, whether client or server.
+//! - The *service* is the application's handler of the requests that arrive on a connection.
 //! - A *call* is an outgoing request that awaits its answer. The *opaque* is the correlation id that matches an answer
 //!   to its request, and the *remark* is an answer's error text.
 //! - A *read* is the batch of frames that one socket read returned.
@@ -14,8 +17,12 @@
 //!   task uses the socket.
 //! - Two memory *budgets* are shared by all connections of a server or client: one for partly received frames, and one
 //!   for unwritten output.
+//! - A client's *pool* holds its connections, one for each address. The *buffer pool* holds a thread's spare I/O
+//!   buffers.
 //! - A *pipe* takes the place of a socket between a client and a server in the same process.
-//! - A received request is *in flight* until it is answered. A *one-way* request gets no answer.
+//! - A request, received or sent, is *in flight* until it is answered. A *one-way* request gets no answer.
+//! - A client closes a connection once a call has timed out and the peer has been silent for the *dead-peer timeout*.
+//! - An *introduction* is a gateway's first request on a connection, which names the address of the client behind it.
 //!
 //! ```
 //! use std::{sync::Arc, time::Duration};
