@@ -11,9 +11,14 @@
 //! * A filter's name is its *class name*, since RocketMQ's filters are Java classes.
 //! * In *repository mode*, consumers upload no code. They register a class name, and the server fetches that module
 //!   over HTTP.
-//! * A *deployed* filter is a module or a `WHERE` expression that an operator has bound to a topic and a group at the
-//!   broker. That binding is an *attachment*. The broker sends messages to this server, which runs the filter on them.
-//! * A *batch* is the messages of one pull, which are evaluated together.
+//! * A *deployed* filter is a module or a `WHERE` expression that an operator has attached to a topic and a group at
+//!   the broker. The broker sends messages to this server, which runs the filter on them.
+//! * An *active* filter is the code that one group uses for one topic, with its instance, statistics and backoff.
+//! * A *batch* is the messages that are evaluated together: those of one answer from the broker to a pull, or of one
+//!   request for a deployed filter.
+//! * A filter *keeps* the messages that it accepts, and drops the others.
+//! * A filter that has been fast runs *inline*, on the connection's task, and any other on the *pool* of blocking
+//!   threads.
 //! * The *backoff* is the time during which a filter is not run, after it has timed out or failed to start.
 //! * The *error policy* says what happens to a message on which a filter fails: the pull fails, or the message is
 //!   delivered or skipped.

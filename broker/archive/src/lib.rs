@@ -3,6 +3,7 @@
 //!
 //! - A *segment* is an immutable object with the records of one topic from a range of the commit log. It has a format
 //!   signature, blocks, a key table, an index, and a trailer of fixed size.
+//! - A segment's *upload id* is a random number in its object name, which tells uploads of the same range apart.
 //! - A *block* is a compressed run of one queue's records.
 //! - The *key table* maps the hash of a message key or of a log offset to the blocks that may contain the message. It
 //!   is split into *pages* by hash, so a lookup reads only one page.
@@ -10,6 +11,10 @@
 //!   queue has no record in the segment.
 //! - A topic's *manifest* is a small text object beside its segments, with its settings, the queue offsets of lost
 //!   messages, and its *low watermark*. Messages below that point have expired or were purged.
+//! - In `read`, a *part* is what is downloaded and cached as a unit: a segment's index, a page or a block.
+//! - Blocks *spill* into a temporary local file if the cache cannot hold the current blocks of all consumers.
+//! - In `storage`, a *part* is a piece of a large object that is uploaded piece by piece.
+//! - A *backend* is what holds the objects of a `Storage`: a folder, S3, or memory.
 //!
 //! | module | purpose |
 //! |---|---|

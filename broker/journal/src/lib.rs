@@ -2,8 +2,13 @@
 //! `log::journal` writes and replays the records. `broker/store/README.md` describes the bytes. This crate's API is not
 //! stable.
 //!
-//! A *snapshot* is a series of journal records with the content of all tables. A *gap* is a part of the journal that a
-//! starting broker cannot apply, so that its tables may be wrong.
+//! - A *change* is one update of one of the broker's tables, and a journal record holds a list of changes.
+//! - A change's *kind* is the first byte of its encoding, which says what fields follow.
+//! - An *edit* is the content of a change to the archive table, the expiry table or the copy of the catalog.
+//! - A topic's *low watermark* is the point below which its messages have expired or were purged.
+//! - A *correction* says by how much a wrong clock may have made the store times in a range of the log too early.
+//! - A *snapshot* is a series of journal records with the content of all tables.
+//! - A *gap* is a part of the journal that a starting broker cannot apply, so that its tables may be wrong.
 //!
 //! | module | purpose |
 //! |---|---|

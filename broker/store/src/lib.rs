@@ -55,20 +55,47 @@
 //!
 //! # Terms
 //!
-//! - *Dispatch* adds a record of the log to its consume queue and to the key index.
+//! The log and appends:
+//! - `log_min` is the offset at which the log starts, since retention deletes its oldest files.
 //! - Appended bytes are *published* once readers can see them. The newest bytes are *hot*, and are read from the memory
 //!   mapping. Older, *cold* bytes are read from the files.
 //! - An *end mark* is RocketMQ's blank record, which covers the unused rest of a full log file.
 //! - The *seal* is the property `__CRC32#`, which the store adds at the end of a record, with the record's checksum.
 //! - The *preallocator* prepares pages and the next log file, the *spare*, before appends need them.
-//! - The *checkpoint* is the file that tells recovery how far log, queues and index are on disk. The *queue list*
-//!   (`catalogue` in some names) is the file `queues`, which records the existing queues and the deleted topics.
-//! - An *epoch* is a range of the log that one master wrote.
+//! - An append finds *no room* if the preallocator is behind, and its caller gets a ticket on which to wait.
+//!
+//! Queues, index and reads:
+//! - *Dispatch* adds a record of the log to its consume queue and to the key index.
+//! - The *dispatch limit* is the log offset at which dispatch stops, because consumers must not see later messages
+//!   before they are flushed (`SYNC_FLUSH`) or confirmed.
+//! - The *derived* data is the consume queues and the key index, which can be built again from the log.
 //! - A queue entry's *tags code* is the hash of the message's tag, the due time of a delayed message, or the address of
 //!   an *extension unit*. Such a unit lies in optional files beside the queue, and holds filter data and the real tags
 //!   code.
+//! - A topic's *low watermark* is the log offset below which its messages are hidden, because they have expired or were
+//!   purged.
 //! - The *archive* is the object storage or folder that keeps messages after retention has deleted them from the log.
+//!
+//! Recovery:
+//! - The *checkpoint* is the file that tells recovery how far log, queues and index are on disk. The *queue list*
+//!   (`catalogue` in some names) is the file `queues`, which records the existing queues and the deleted topics.
+//! - Below the checkpoint's *entered offset*, every record has had an entry in a listed queue, so a queue that is no
+//!   longer listed must have been deleted.
+//! - A *torn tail* is an end of the log that had only partly reached the disk at a crash, and that recovery truncates.
+//! - A *hole* in the log is a damaged range that intact records follow; a hole in a sparse file is an unwritten range.
+//! - A *lost end* is the range that is missing after the recovered end of a log that is known to have been longer.
+//! - The *quarantine* is the folder `cut/`, whose files hold the records that a truncation removed, or mark a loss.
+//!
+//! Damage and replication:
+//! - A *part* is a damaged range of the log in the `DamageList`, with the state of its repair.
+//! - A part is *given up* when the broker stops waiting for another broker's copy of it.
+//! - A record is *intact* if it passes validation, and a replicated store is intact unless it may have lost
+//!   acknowledged messages.
 //! - The *scrub* is the background check of log, queues and index.
+//! - A *replicated* store is one that has the file `epochs`, with its replication state.
+//! - An *epoch* is a range of the log that one master wrote.
+//! - The *high watermark* is the log offset up to which records are *confirmed*, so that consumers may read them; with
+//!   `SYNC_MASTER` or elections, the in-sync slaves must have them first.
 
 #![deny(unsafe_code)]
 
