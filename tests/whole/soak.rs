@@ -149,13 +149,6 @@ async fn groups_get_every_message_although_consumers_crash_and_pause_and_broker_
     let broker = &*cluster.program("a");
     let admin = client.admin();
     admin.create_topic(&broker.address, &config).await.unwrap();
-    // The scrub takes about 2 MiB on each thread that runs one of its steps. At the default rate, its first pass over
-    // many messages would fall into the second half. At this rate, it runs every three seconds in both halves.
-    let scrub_often = [("scrubBytesPerSecond".to_owned(), (64 << 20).to_string())].into();
-    admin
-        .update_broker_config(&broker.address, &scrub_often)
-        .await
-        .unwrap();
 
     let acknowledged = Arc::<Mutex<Vec<u64>>>::default();
     let stop = Arc::new(AtomicBool::new(false));

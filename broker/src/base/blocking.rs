@@ -25,6 +25,23 @@ pub(crate) async fn in_thread<T: Send + 'static>(
     tokio::task::spawn_blocking(work).await
 }
 
+/// As [`in_thread`], but on a thread that ends with the work. This is for repeated work with large buffers. The
+/// allocator keeps freed buffers for as long as their thread lives, so each thread of the pool would keep some.
+pub(crate) async fn in_new_thread<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, JoinError> {
+    #[cfg(test)]
+    if super::time::SIMULATED.get().is_some() {
+        return Ok(work());
+    }
+    // The pool's thread only waits, so that the runtime's shutdown still waits for the work.
+    in_thread(|| {
+        let result = std::thread::spawn(work).join();
+        result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
+    .await
+}
+
 /// Blocks the current thread until `future` completes. A future that is already ready returns without blocking, so the
 /// single-threaded simulation test can call this too.
 pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {

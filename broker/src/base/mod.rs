@@ -16,7 +16,7 @@ mod spawn;
 mod start_error;
 pub(crate) mod time;
 
-pub(crate) use blocking::{block_on, in_thread, may_block};
+pub(crate) use blocking::{block_on, in_new_thread, in_thread, may_block};
 #[cfg(test)]
 pub(crate) use environment::LEASE;
 pub(crate) use environment::SHORT_LEASE;

@@ -13,7 +13,7 @@ use tokio::task::JoinError;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use crate::base::{Mutex, in_thread};
+use crate::base::{Mutex, in_new_thread, in_thread};
 use crate::config::BrokerConfig;
 
 /// Interval for rereading the configured rate while the scrub is idle. The first pass also begins this long after the
@@ -90,7 +90,8 @@ impl Scrub {
             } else {
                 let (store, bytes) = (store.clone(), rate.min(STEP_BYTES));
                 let outcome;
-                (outcome, pass) = in_thread(move || (pass.advance(&store, bytes), pass)).await?;
+                (outcome, pass) =
+                    in_new_thread(move || (pass.advance(&store, bytes), pass)).await?;
                 self.remaining_bytes
                     .store(pass.remaining_bytes(), Ordering::Relaxed);
                 debt_bytes = outcome.unwrap_or_else(|error| {
