@@ -165,8 +165,8 @@ fn closed_files_survive_a_power_cut_after_a_flush() {
 #[test]
 fn a_checkpoint_asks_the_file_system_for_errors_after_queue_files_were_closed() {
     let (disk, store) = with_few_files();
-    // Only a sync of the whole file system meets this error.
-    disk.put(Path::new("/forgotten"), Vec::new());
+    // No queue has this file open, so only a sync of the whole folder meets its error.
+    disk.put(Path::new("/s/consumequeue/forgotten"), Vec::new());
     disk.fail(Operation::Sync, "forgotten", EIO);
     fill(&store, 2);
     do_background_work(&store, true).unwrap();
