@@ -23,10 +23,9 @@ use crate::message::Message;
 use crate::producer::{Producer, ProducerBuilder, TransactionState};
 
 const QUEUE_CAPACITY: usize = 1024;
-/// Records are sent when their text reaches this size, or when the first has waited for `LINGER`.
-const FLUSH_BYTES: usize = 118_000;
 /// The size limit for the keys of one trace message, which must fit into its properties.
 const MAX_KEYS_BYTES: usize = 24_000;
+/// How long a record waits for others to share its message.
 const LINGER: Duration = Duration::from_millis(500);
 const MAX_MESSAGE_BYTES: usize = 128_000;
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -49,8 +48,20 @@ pub(crate) struct Tracer {
 }
 
 enum Item {
-    Records { text: String, keys: Vec<String> },
+    Records(Vec<Record>),
     Flush(oneshot::Sender<()>),
+}
+
+struct Record {
+    text: String,
+    keys: Vec<String>,
+}
+
+impl Record {
+    /// Each key is followed by a space.
+    fn keys_bytes(&self) -> usize {
+        self.keys.iter().map(|key| key.len() + 1).sum()
+    }
 }
 
 impl Tracer {
@@ -112,8 +123,8 @@ impl Tracer {
         name::without_namespace(name, &self.namespace)
     }
 
-    fn enqueue(&self, text: String, keys: Vec<String>) {
-        if self.sender.try_send(Item::Records { text, keys }).is_err() {
+    fn enqueue(&self, records: Vec<Record>) {
+        if self.sender.try_send(Item::Records(records)).is_err() {
             self.dropped.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -182,7 +193,8 @@ impl SendHook for Tracer {
                 &true,
             ],
         );
-        self.enqueue(text, keys_of(sending.id, sending.properties));
+        let keys = keys_of(sending.id, sending.properties);
+        self.enqueue(vec![Record { text, keys }]);
     }
 
     fn transaction_ended(&self, end: &TransactionEnd<'_>) {
@@ -212,7 +224,8 @@ impl SendHook for Tracer {
                 &end.checked,
             ],
         );
-        self.enqueue(text, keys_of(end.id, end.properties));
+        let keys = keys_of(end.id, end.properties);
+        self.enqueue(vec![Record { text, keys }]);
     }
 }
 
@@ -224,7 +237,7 @@ impl Tracer {
         consuming: &Consuming<'_>,
         mut write: impl FnMut(&mut String, &crate::Delivery, &str, &str),
     ) {
-        let (mut text, mut keys) = (String::new(), Vec::new());
+        let mut records = Vec::new();
         for delivery in consuming.deliveries {
             if delivery.property(property::TRACE_ON) == Some("false")
                 || delivery.topic() == self.topic
@@ -233,11 +246,13 @@ impl Tracer {
             }
             let id = delivery.id();
             let message_keys = or_null(delivery.property(property::KEYS));
+            let mut text = String::new();
             write(&mut text, delivery, &id, message_keys);
-            keys.extend(keys_of(&id, delivery.properties()));
+            let keys = keys_of(&id, delivery.properties());
+            records.push(Record { text, keys });
         }
-        if !text.is_empty() {
-            self.enqueue(text, keys);
+        if !records.is_empty() {
+            self.enqueue(records);
         }
     }
 }
@@ -295,45 +310,67 @@ impl ConsumeHook for Tracer {
     }
 }
 
+/// The records of one trace message.
+#[derive(Default)]
+struct Batch {
+    text: String,
+    keys: BTreeSet<String>,
+    keys_bytes: usize,
+}
+
+impl Batch {
+    fn has_room_for(&self, record: &Record) -> bool {
+        self.text.len() + record.text.len() <= MAX_MESSAGE_BYTES
+            && self.keys_bytes + record.keys_bytes() <= MAX_KEYS_BYTES
+    }
+
+    fn push(&mut self, record: Record) {
+        self.text.push_str(&record.text);
+        self.keys_bytes += record.keys_bytes();
+        self.keys.extend(record.keys);
+    }
+
+    async fn send(self, producer: &Producer, topic: &str) {
+        if self.text.is_empty() {
+            return;
+        }
+        let mut message = Message::new(topic, self.text);
+        for key in &self.keys {
+            message = message.key(key);
+        }
+        if let Err(error) = producer.send(message).await {
+            tracing::debug!(%error, "traces were not stored");
+        }
+    }
+}
+
 /// Collects trace records, and sends them in batches to `topic`. Ends when the `Tracer` is dropped.
 async fn send_records(producer: Producer, topic: String, mut items: mpsc::Receiver<Item>) {
     while let Some(first) = items.recv().await {
-        let (mut text, mut keys, mut flush_waiter) = (String::new(), BTreeSet::new(), None);
-        let mut keys_length = 0;
+        let (mut batch, mut flush_waiter) = (Batch::default(), None);
         let deadline = Instant::now() + LINGER;
         let mut next = Some(first);
         while let Some(item) = next {
             match item {
-                Item::Records {
-                    text: more,
-                    keys: new,
-                } => {
-                    text.push_str(&more);
-                    keys_length += new.iter().map(|key| key.len() + 1).sum::<usize>();
-                    keys.extend(new);
+                Item::Records(records) => {
+                    for record in records {
+                        if !batch.has_room_for(&record) {
+                            std::mem::take(&mut batch).send(&producer, &topic).await;
+                        }
+                        batch.push(record);
+                    }
                 }
                 Item::Flush(done) => {
                     flush_waiter = Some(done);
                     break;
                 }
             }
-            if text.len() >= FLUSH_BYTES || keys_length >= MAX_KEYS_BYTES {
-                break;
-            }
             next = tokio::time::timeout_at(deadline, items.recv())
                 .await
                 .ok()
                 .flatten();
         }
-        if !text.is_empty() {
-            let mut message = Message::new(&*topic, text);
-            for key in &keys {
-                message = message.key(key);
-            }
-            if let Err(error) = producer.send(message).await {
-                tracing::debug!(%error, "traces were not stored");
-            }
-        }
+        batch.send(&producer, &topic).await;
         if let Some(done) = flush_waiter {
             let _ = done.send(());
         }

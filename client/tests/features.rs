@@ -232,6 +232,34 @@ async fn hooks_can_refuse_messages_and_traces_contain_all_messages() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn traces_with_long_keys_are_divided_among_messages_that_fit() {
+    let cluster = Cluster::start().await;
+    cluster.topic("keyed", 1).await;
+    cluster.topic("traces", 1).await;
+    let client = cluster.client().await;
+    let producer = client.producer("keyed-producer").trace_to("traces");
+    let producer = producer.build().await.unwrap();
+    for letter in ["a", "b", "c", "d"] {
+        // Two such keys exceed the limit of a message's properties.
+        let message = Message::new("keyed", "body").key(&letter.repeat(20_000));
+        producer.send(message).await.unwrap();
+    }
+    let records: Arc<Mutex<usize>> = Arc::default();
+    let counted = records.clone();
+    let reading = reading(&client, "traces-consumer", "traces")
+        .run(move |message: Delivery| {
+            *counted.lock() += message.body().iter().filter(|&&byte| byte == 2).count();
+            async {}
+        })
+        .await
+        .unwrap();
+    WAIT.until_async("a record of each send", async || *records.lock() == 4)
+        .await;
+    reading.shutdown().await;
+    producer.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn every_compression_is_read_by_every_consumer() {
     let cluster = Cluster::start().await;
     cluster.topic("small", 1).await;
