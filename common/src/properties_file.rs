@@ -168,7 +168,8 @@ impl PropertiesFile {
             let has_continuation = ends_with_continuation(raw);
             if raw.ends_with(['\n', '\r']) {
                 if has_continuation {
-                    raw.push_str(newline);
+                    // After a lone `\r`, a `\n` would only complete that line's ending.
+                    raw.push_str(if raw.ends_with('\r') { "\r" } else { newline });
                 }
             } else {
                 if has_continuation {
@@ -551,7 +552,14 @@ mod tests {
 
     #[test]
     fn an_appended_line_is_not_swallowed_by_a_dangling_backslash() {
-        for text in ["a=b\\", "a=b\\\n", "a=b\\\n   c\\\n", "# c\\\n", "\\"] {
+        for text in [
+            "a=b\\",
+            "a=b\\\n",
+            "a=b\\\r",
+            "a=b\\\n   c\\\n",
+            "# c\\\n",
+            "\\",
+        ] {
             let mut file = PropertiesFile::parse(text.as_bytes()).unwrap();
             let before = file.get("a").map(str::to_owned);
             file.set("k", "v");
