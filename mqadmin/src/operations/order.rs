@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use minimq_client::Error;
+use minimq_client::route::Route;
 use minimq_protocol::body::{FullTopic, TopicConfig};
 use minimq_protocol::perm;
 
@@ -105,16 +106,16 @@ pub(super) async fn moves_routed_keys(
     let Ok(route) = cx.admin.topic_route(topic).await else {
         return false;
     };
-    let mut before = WritableQueues::new();
-    for (set, addr) in route.each_broker() {
-        let queues = route
-            .data
-            .queue_datas
-            .iter()
-            .find(|queues| queues.broker_name == set && perm::is_writable(queues.perm));
-        before.insert(addr, queues.map_or(0, |queues| queues.write_queue_nums));
-    }
-    moves_keys(before, planned)
+    let before = route
+        .each_broker()
+        .map(|(set, addr)| (addr, routed_writable_queues(&route, set)));
+    moves_keys(before.collect(), planned)
+}
+
+pub(super) fn routed_writable_queues(route: &Route, set: &str) -> i32 {
+    let mut all = route.data.queue_datas.iter();
+    all.find(|queues| queues.broker_name == set && perm::is_writable(queues.perm))
+        .map_or(0, |queues| queues.write_queue_nums)
 }
 
 /// Whether the planned change maps keys to other queues. Sets that `planned` does not name stay as they are.

@@ -10,7 +10,7 @@ use minimq_protocol::perm::is_writable;
 use super::catalog::topics::PlannedConfigs;
 use super::order::{
     consumed_in_order, is_declared_ordered, may_have_messages, moves_keys, moves_routed_keys,
-    writable_queues,
+    routed_writable_queues, writable_queues,
 };
 use super::order_config::parse_order_config;
 use super::risks::{Caller, Reaction, Risk};
@@ -177,20 +177,15 @@ impl TopicPlan<'_> {
     /// A risk for each set that becomes unwritable while the topic's order configuration still names it. RocketMQ
     /// producers keep sending to such a set.
     async fn closed_ordered_set_risks(&self, cx: &Context) -> Vec<Risk> {
-        let was_open = |set: &str| {
-            self.before
-                .get(set)
-                .is_some_and(|topic| is_writable(topic.perm))
-        };
-        let is_closed = |set: &str| {
+        let open = self.writable_sets(cx).await;
+        let is_closed = |key: &String| {
             self.after
-                .get(set)
+                .get(key)
                 .is_some_and(|topic| !is_writable(topic.perm))
         };
-        let open = Vec::from_iter(self.before.keys().filter(|set| was_open(set)));
         // There is a risk only if some sets close and others stay open. Closing the whole topic only pauses its
         // producers.
-        if open.iter().all(|set| is_closed(set)) || !open.iter().any(|set| is_closed(set)) {
+        if open.values().all(is_closed) || !open.values().any(is_closed) {
             return Vec::new();
         }
         let config = cx
@@ -201,11 +196,33 @@ impl TopicPlan<'_> {
             .flatten()
             .unwrap_or_default();
         let closed = parse_order_config(&config)
-            .filter(|&(set, queues)| queues > 0 && was_open(set) && is_closed(set));
+            .filter(|&(set, queues)| queues > 0 && open.get(set).is_some_and(is_closed));
         closed
             .map(|(set, _)| Risk::ClosedOrderedSet {
                 set: set.to_owned(),
             })
+            .collect()
+    }
+
+    /// The sets that take the topic's sends before the change: each set's name, and its key in `after`.
+    async fn writable_sets(&self, cx: &Context) -> BTreeMap<String, String> {
+        if self.catalog.is_some() {
+            let writable = self
+                .before
+                .iter()
+                .filter(|(_, topic)| is_writable(topic.perm));
+            return writable
+                .map(|(set, _)| (set.clone(), set.clone()))
+                .collect();
+        }
+        // `before` covers only the masters that the command names, while the route has all sets.
+        let Ok(route) = cx.admin.topic_route(self.name).await else {
+            return BTreeMap::new();
+        };
+        route
+            .each_broker()
+            .filter(|(set, _)| routed_writable_queues(&route, set) > 0)
+            .map(|(set, addr)| (set.to_owned(), addr.to_owned()))
             .collect()
     }
 

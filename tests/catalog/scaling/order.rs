@@ -159,14 +159,18 @@ fn a_dry_run_says_that_the_command_would_pause_an_ordered_topic() {
 
 #[test]
 fn closing_a_set_that_the_order_configuration_names_is_warned_of() {
-    let cluster = Setup::sets("ab").start();
-    cluster.ok("topic create Orders --queues 2 --set order=true");
-    let words = "order configuration still names broker-a";
-    assert!(
-        !cluster
-            .run("topic alter Orders --set perm=4 --dry-run")
-            .err
-            .contains("still names")
-    );
-    cluster.fails_with("topic alter Orders -b broker-a --set perm=4", 0, words);
+    for cluster in [
+        Setup::sets("ab").start(),
+        Setup::sets("ab").start_without_catalog(),
+    ] {
+        cluster.ok("topic create Orders --queues 2 --set order=true");
+        let words = "order configuration still names broker-a";
+        assert!(
+            !cluster
+                .run("topic alter Orders --set perm=4 --dry-run")
+                .err
+                .contains("still names")
+        );
+        cluster.fails_with("topic alter Orders -b broker-a --set perm=4", 0, words);
+    }
 }
