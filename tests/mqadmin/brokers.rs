@@ -181,6 +181,9 @@ fn a_failure_of_one_of_two_brokers_is_reported_with_status_4() {
     WAIT.until("both listed", || {
         (rows(&lab.line("clusterList").out).len() == 2).then_some(())
     });
+    let probed = lab.line("clusterRT -a 2 --times 1").out;
+    let times = Vec::from_iter(rows(&probed).iter().map(|row| (row[1], row[2] == "NaN")));
+    assert_eq!(times, [("broker-a", false), ("broker-z", true)], "{probed}");
     for line in [
         "updateTopic -c DefaultCluster -t Half",
         "updateSubGroup -c DefaultCluster -g Half",

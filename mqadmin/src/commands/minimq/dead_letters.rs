@@ -266,8 +266,8 @@ pub(crate) async fn replay_or_discard(
         && cx.admin.consumer_connections(group, None).await.is_err();
     let offline_hint = is_waiting.then(|| {
         let topic = name::retry_topic(group);
-        format!("The group does not run. They wait in {topic}, which push consumers, receivers and `mqadmin topic \
-                 consume -g` read. Other pull consumers do not.")
+        format!("No running member was found. They wait in {topic}, which push consumers, receivers and `mqadmin \
+                 topic consume -g` read. Other pull consumers do not.")
     });
     Ok(
         Report::new(json!({ "group": group, "count": count, "left": remaining }))

@@ -279,7 +279,11 @@ async fn measure_masters_once(cx: &Context, args: &ClusterRtArgs) -> Outcome {
             }
         }
         let counted = (amount as f64 - 1.0).max(1.0);
-        let rt = total_ms / counted;
+        let rt = if succeeded > 0 {
+            total_ms / counted
+        } else {
+            f64::NAN
+        };
         let now = crate::output::text::now_ms();
         rows.push((member, rt, succeeded, failed, now));
     }
