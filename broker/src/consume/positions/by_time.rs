@@ -1,5 +1,5 @@
-//! Finds the exact queue offset at which a store time is reached. The store's own search is not used, because it
-//! returns only the nearest message, as RocketMQ 4.x does.
+//! Finds the exact queue offset for a store time. The store's own search returns only the nearest message, as RocketMQ
+//! 4.x does.
 
 use minimq_store::internal::TieredQueue;
 use minimq_store::{QueueOffset, StoreError};

@@ -15,13 +15,13 @@ use crate::state::{Change, MAX_QUEUES, offset_changes, warn_if_moved_back};
 
 use super::Positions;
 
-/// Offsets of groups, topics or queues that this broker does not have are accepted only while the number of all offsets
-/// is below `maxOffsets` divided by this number.
+/// Offsets of unknown groups, topics or queues are accepted only while the table is below `maxOffsets` divided by this
+/// number.
 const UNKNOWN_OFFSET_DIVISOR: usize = 10;
 
 impl Positions {
-    /// Buffers a commit that expects no answer (`Unconfirmed`). Any other commit is journaled at once, and its answer
-    /// must wait until the returned change is durable.
+    /// Buffers an `Unconfirmed` commit. Any other commit is journaled at once, and its answer must wait until the
+    /// returned change is durable.
     pub(crate) fn commit(
         &self,
         header: &UpdateConsumerOffsetRequest<'_>,
@@ -129,7 +129,6 @@ impl Positions {
         queue_id: i32,
         offset: i64,
     ) -> Result<(), Refusal> {
-        // `update` returns false if the group has no offset in this queue yet.
         if !self.offsets.update(group, topic, queue_id, offset) {
             self.check_commit(group, topic, queue_id)?;
             self.ignore_already_deleted(GroupQueue::new(group, topic, queue_id), offset);
@@ -147,11 +146,9 @@ impl Positions {
     ) -> Result<(), Refusal> {
         self.check_commit(group, topic, queue_id)?;
         let previous = self.offsets.get(group, topic, queue_id);
-        // An unchanged offset is not written below. But `previous` may be a buffered commit that is not in the journal
-        // yet, so write the buffered commits first.
+        // An unchanged offset is not written below, but `previous` may be a buffered commit that is not in the journal
+        // yet.
         writer.write_buffered()?;
-        // The group starts or rewinds in this queue. Messages that were deleted before now must not be reported as
-        // having expired before the group read them.
         if previous.is_none_or(|previous| offset < previous) {
             self.ignore_already_deleted(GroupQueue::new(group, topic, queue_id), offset);
         }
@@ -171,9 +168,10 @@ impl Positions {
     }
 
     /// On a slave: whether the group's replicated offset lies beyond the end of the queue, and so is invalid.
-    /// Replication lag cannot cause that, because an offset's journal record is later in the log than the messages that
-    /// it covers. Always `false` if the offsets come from JSON files or from a master without a journal, since those
-    /// can arrive before their messages.
+    /// Replication lag cannot cause that, because a commit's journal record follows the messages that it covers.
+    ///
+    /// Always `false` if the offsets come from JSON files or from a master without a journal, because such offsets can
+    /// arrive before their messages.
     pub(crate) fn is_stored_beyond_end(&self, group: &str, topic: &str, queue_id: i32) -> bool {
         let stored = self.offsets.get(group, topic, queue_id);
         let end = self.store.log_store().next_queue_offset(topic, queue_id);
@@ -221,8 +219,8 @@ impl Positions {
         stored.max(slave_offset)
     }
 
-    /// Called when this slave becomes master: stores the commits that it accepted as a slave. It skips a commit that
-    /// would move an offset back, because the old master has acknowledged the stored offset.
+    /// Called when this slave becomes master, to store the commits that it accepted as a slave. No offset moves back,
+    /// because the old master has acknowledged the stored ones.
     pub(crate) fn adopt_commits_of_slave(&self) {
         let slave_commits = self
             .offsets
@@ -230,14 +228,13 @@ impl Positions {
         for (group, topic, queues) in slave_commits.iter() {
             for (&queue_id, &offset) in queues {
                 if self.offsets.get(group, topic, queue_id) < Some(offset) {
-                    // The error can be ignored here, because `check_commit` has logged it.
+                    // `check_commit` has logged the error.
                     let _ = self.commit_offset(group, topic, queue_id, offset);
                 }
             }
         }
     }
 
-    /// Allows any update of an existing offset. A new one must pass `check_new_offset`.
     pub(crate) fn check_commit(
         &self,
         group: &str,

@@ -1,5 +1,5 @@
-//! What a broker remembers of the offsets that it has exchanged on one connection. The connection's task owns this
-//! state, so it needs no lock, and is dropped with the connection.
+//! The offsets that the broker has exchanged on one connection. The connection's task owns this state, so it needs no
+//! lock.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
@@ -10,7 +10,6 @@ use super::history::{History, Jump};
 /// If a connection uses more queues than this, its state is cleared, and it is then treated like a new connection.
 const MAX_QUEUES_REMEMBERED: usize = 1 << 16;
 
-/// The state of one group's reads of one queue on a connection.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct QueueRead {
     /// The queue's `History` when the consumer last got or sent a valid offset. It shows whether the queue has forked
@@ -27,8 +26,7 @@ pub(super) struct QueueRead {
     pub(super) has_unrecorded_arrival: bool,
 }
 
-/// What a client has asked about a queue's offsets. These requests name no group, so they are kept apart from
-/// `QueueRead`.
+/// A client's lookups in a queue. These requests name no group, so they are kept apart from `QueueRead`.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Lookups {
     /// The queue's history at the time of the answers.
@@ -39,7 +37,7 @@ pub(super) struct Lookups {
     pub(super) time_ms: Option<i64>,
 }
 
-/// The state of one connection, by queue. The keys are hashes of the names, so that a pull allocates nothing.
+/// The keys are hashes of the names, so that a pull allocates nothing.
 #[derive(Debug, Default)]
 pub(crate) struct ConnectionReads {
     pub(super) connection_id: u64,

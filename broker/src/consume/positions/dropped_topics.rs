@@ -15,8 +15,7 @@ use crate::state::{Change, DroppedTopic, QueueOffsets};
 use super::Positions;
 
 impl Positions {
-    /// Whether the group has dropped the topic. The subscriptions of its connected members decide that. If no member is
-    /// connected, the journal's record decides.
+    /// Whether the group has dropped the topic, according to its connected members, or else to the journal.
     pub(crate) fn has_unsubscribed(&self, group: &str, topic: &str) -> bool {
         if let Some(subscribes) = self.clients.commits_in(group, topic) {
             return !subscribes;
@@ -41,9 +40,8 @@ impl Positions {
         let members = self.clients.members_of(group);
         let topics = members.iter().flat_map(|member| &*member.topics);
         let subscribed: HashSet<&str> = topics.map(|topic| &*topic.name).collect();
-        // Topics count as dropped only if the group subscribes to some ordinary topic. Otherwise the subscriptions
-        // prove nothing: the members may be pull consumers that declare no subscription, or a tool that reads the
-        // group's dead letters.
+        // A group without a subscription to any ordinary topic proves nothing: its members may be pull consumers that
+        // declare no subscription, or a tool that reads the group's dead letters.
         let can_drop = !subscribed.iter().all(|topic| is_retry_or_dlq_topic(topic));
         let broadcasts = self.clients.broadcasts(group);
         let change_for_topic = |topic: String| {

@@ -20,7 +20,7 @@ impl Positions {
         let groups = self.consumers_of(topic);
         for queue_id in new_count..current_count.min(MAX_QUEUES) {
             let start = self.first_offset(topic, queue_id);
-            // Ask the commit log, which also counts messages that are not dispatched to their consume queue yet.
+            // Ask the commit log, which also counts the messages that are not dispatched yet.
             let end = self
                 .store
                 .log_store()

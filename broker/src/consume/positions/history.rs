@@ -34,7 +34,8 @@ pub(crate) struct History {
 }
 
 impl History {
-    /// The broker forgets a deletion once the log's start has passed it. That change to `None` is not a new history.
+    /// The broker forgets a deletion once the log's start has passed it, so a change of `deletion` to `None` is not a
+    /// new history.
     pub(crate) fn is_recreated_since(self, earlier: Self) -> bool {
         self.deletion.is_some() && self.deletion != earlier.deletion
     }
@@ -44,7 +45,7 @@ impl History {
     }
 }
 
-/// The offset of a pull, and whether the pull carries a commit or is a long poll. A tool's pull does neither.
+/// A tool's pull neither carries a commit nor is a long poll.
 #[derive(Clone, Copy)]
 pub(crate) struct PullOffset {
     pub(crate) offset: i64,
@@ -55,7 +56,7 @@ pub(crate) struct PullOffset {
 /// Here *confirmed* means that the broker answers the commit. It does not refer to replication.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CommitKind {
-    /// The commit expects no answer, or is part of a pull. Only consumers commit like that.
+    /// The commit expects no answer, or is part of a pull. Only consumers send such commits.
     Unconfirmed,
     /// The sender awaits the answer, and identifies itself as a consumer.
     ConfirmedByConsumer,
@@ -75,7 +76,7 @@ pub(crate) enum Redirect {
     Move(i64),
 }
 
-/// A redirection of one consumer to another offset, and whether it has followed. (`jumps.rs` is about whole groups.)
+/// A redirection of one consumer to another offset. (`jumps.rs` is about whole groups.)
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Jump {
     from: i64,
@@ -104,8 +105,7 @@ impl Jump {
     }
 }
 
-/// A queue's offsets greater than `above` may stem from another history. A consumer with such an offset is sent to
-/// `resume_at`.
+/// Offsets greater than `above` may belong to another history. A consumer with such an offset is sent to `resume_at`.
 struct Distrust {
     above: i64,
     resume_at: i64,
@@ -140,8 +140,7 @@ impl Positions {
         };
     }
 
-    /// Returns `None` if the pull's offset is believed. Otherwise returns where the consumer has to continue, and how
-    /// to tell it.
+    /// Returns `None` if the pull's offset is believed.
     pub(crate) fn judge_pull(
         &self,
         reads: &mut ConnectionReads,
@@ -149,8 +148,7 @@ impl Positions {
         pull: PullOffset,
     ) -> Option<Redirect> {
         let (history, mut read) = (self.history_of(queue.topic), reads.read(queue));
-        // Tools neither commit nor wait. A seek does not redirect them, because they must get the offset that they ask
-        // for.
+        // A seek does not redirect tools, because they must get the offset that they ask for.
         let is_consumer =
             || pull.commits || pull.may_wait || self.membership(reads, queue).is_some();
         let target = self.seek_target(queue);
@@ -223,7 +221,7 @@ impl Positions {
         Some(distrust.map_or(offset, |distrust| distrust.resume_at))
     }
 
-    /// Whether a commit comes from a tool that sets a group's offset, and not from a consumer.
+    /// Whether a commit comes from a tool, and not from a consumer.
     pub(super) fn is_by_operator(
         &self,
         reads: &ConnectionReads,
@@ -244,8 +242,8 @@ impl Positions {
         pull: PullOffset,
     ) -> Option<Distrust> {
         let known = reads.read(queue).history;
-        // A client may ask for the queue's start or end, or search by time, before its first pull. It then starts from
-        // the answers. Its offset therefore belongs to the history at the time of those answers.
+        // Before its first pull, a client may look up the queue's start, its end or a time. Its offset then belongs to
+        // the history at the time of that lookup.
         let looked_up = || Some(reads.lookups(queue.topic, queue.queue_id)?.history);
         if pull.offset <= 0
             || !history.has_forked_since(known.or_else(looked_up).unwrap_or_default())
@@ -287,7 +285,6 @@ impl Positions {
                 // Find the first fork that the group's committed offset has not passed. The group may have read nothing
                 // since that fork.
                 let mut all = at_deletion.into_iter().chain(forks.map(at_fork)).peekable();
-                // If there is no fork, the offset is believed.
                 all.peek()?;
                 all.find(|distrust| stored.unwrap_or(0) <= distrust.above)
                     .or_else(|| {

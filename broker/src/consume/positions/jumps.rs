@@ -8,8 +8,7 @@ use crate::state::{QueueJump, QueueOffsets, jump_changes};
 use super::{GroupQueue, Positions};
 
 impl Positions {
-    /// Calls `write_targets`, which moves a group to `targets`. Then records what the group has skipped, and drops its
-    /// lag samples.
+    /// Calls `write_targets`, which must move the group to `targets`, and records the jump.
     pub(crate) fn jump<'w>(
         &self,
         writer: &mut Writer<'w, StoreLog>,
@@ -25,7 +24,6 @@ impl Positions {
         writer.write(jump_changes((group, topic), &jumps))
     }
 
-    /// Records that a receiving group will start a queue at `start`.
     pub(crate) fn record_receiving_start(
         &self,
         queue: GroupQueue<'_>,
@@ -36,8 +34,8 @@ impl Positions {
         self.jump(writer, (queue.group, queue.topic), &targets, |_| Ok(()))
     }
 
-    /// The ranges that the group skips if it jumps to `target`. If the group had earlier skipped messages beyond
-    /// `target`, a backward jump is added, so that those no longer count as skipped.
+    /// The ranges that the group skips if it jumps to `target`. If it has earlier skipped messages beyond `target`, a
+    /// backward jump is added, so that they no longer count as skipped.
     fn jumps_to(&self, queue: GroupQueue<'_>, target: i64) -> Vec<QueueJump> {
         let GroupQueue {
             group,

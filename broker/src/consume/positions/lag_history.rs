@@ -21,19 +21,18 @@ pub(crate) struct LagSample {
     /// The sum of the queues' end offsets, which is the number of messages ever stored in them.
     pub(crate) total_messages: i64,
     pub(crate) lag: i64,
-    /// The messages that were deleted unread: those between the group's offsets and the starts of the queues.
+    /// The number of messages that were deleted unread.
     pub(crate) expired: i64,
 }
 
 impl LagSample {
-    /// The messages that the group has finished since an earlier sample: those that have left the lag without expiring.
+    /// The number of messages that have left the lag since `earlier` without expiring.
     fn finished_since(self, earlier: Self) -> i64 {
         let arrived = self.total_messages - earlier.total_messages;
         arrived - (self.lag - earlier.lag) - (self.expired - earlier.expired).max(0)
     }
 }
 
-/// The recent samples of one group in one topic.
 #[derive(Default)]
 pub(crate) struct LagSeries {
     samples: VecDeque<LagSample>,
@@ -46,8 +45,8 @@ pub(crate) struct LagSeries {
 }
 
 impl LagSeries {
-    /// Stores `current` if the newest sample is at least `MIN_INTERVAL_MS` old. Returns the messages per second that
-    /// arrived and were consumed since the oldest sample, or `None` if that sample is too recent.
+    /// Returns the messages per second that arrived and were consumed since the oldest sample, or `None` if that sample
+    /// is too recent.
     pub(crate) fn add_sample(&mut self, current: LagSample) -> Option<Flow> {
         // Drop samples that are invalid because the clock was set back or the topic was recreated.
         self.samples.retain(|old| {
@@ -107,8 +106,8 @@ impl LagHistory {
         });
     }
 
-    /// Called after a pass that sampled all groups and began at `pass_start_ms`. Removes the series that the pass did
-    /// not visit: those whose newest sample was already `MIN_INTERVAL_MS` old when the pass began.
+    /// Removes the series that a pass over all groups did not visit. A visit leaves a sample that is younger than
+    /// `MIN_INTERVAL_MS`.
     pub(crate) fn forget_unsampled(&self, pass_start_ms: i64) {
         self.series.lock().retain(|_, series| {
             let last_ms = series.samples.back().map(|last| last.at_ms);

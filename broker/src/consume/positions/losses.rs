@@ -93,8 +93,7 @@ impl Losses {
 }
 
 impl Positions {
-    /// Runs `count_deleted` for all groups, including those that are not reading, and drops the counts of deleted
-    /// groups and topics.
+    /// Also counts for groups that are not reading, and drops the counts of deleted groups and topics.
     pub(crate) fn count_all_deleted(&self) {
         // Find the deleted groups and topics first, so that no other table is read under the lock.
         let mut deleted_keys = Vec::from_iter(self.losses.table.lock().keys().cloned());
@@ -106,8 +105,7 @@ impl Positions {
         if self.config.get().is_slave() {
             return;
         }
-        // Refresh the dropped topics first, because a group loses nothing when messages are deleted from a topic that
-        // it has dropped.
+        // Refresh the dropped topics first, because deletions from a dropped topic are no loss to the group.
         for group in self.clients.consumer_groups() {
             self.record_dropped_topics(&group);
         }

@@ -1,8 +1,7 @@
-//! Consumer offsets (`ConsumerOffsetManager` of RocketMQ 4.9.8): how far each group has consumed, and where it starts
-//! or resumes in each queue.
+//! Consumer offsets (`ConsumerOffsetManager` of RocketMQ 4.9.8).
 //!
-//! A group's *position* in a queue is the offset of the next message that it will consume. A topic is *young* while all
-//! its messages are still in memory.
+//! A group's *position* in a queue is the offset of the next message that it will consume. A queue or a topic is
+//! *young* while all its messages, from offset 0 on, are still in memory.
 
 mod by_time;
 mod commit;

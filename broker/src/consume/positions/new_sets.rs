@@ -15,8 +15,8 @@
 //! 3. `confirm_starts` records in the topic's other late starts that A has answered. Those groups were not readers at
 //!    A, so they are not rewound if they read from A later.
 //!
-//! The same task *announces* the start of a new group to the other sets. Those sets start the group at the same point
-//! in time, so it misses no message if it reaches their queues only later.
+//! The discovery task also *announces* the start of a new group to the other sets. They start the group at the same
+//! point in time, so it misses no message if it reaches their queues only later.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -39,7 +39,7 @@ pub(crate) enum KnownReaders {
     OfAllTopics,
 }
 
-/// A new group that has started, and gets the topic's messages from `since_ms` on.
+/// A new group, which gets the topic's messages from `since_ms` on.
 pub(crate) struct StartedGroup {
     pub(crate) group: String,
     pub(crate) topic: String,
@@ -54,8 +54,8 @@ pub(crate) struct NewSets {
     pub(crate) unannounced: Mutex<Vec<StartedGroup>>,
     /// The topics that were deleted since the task's last round. They may exist again.
     pub(crate) deleted_topics: Mutex<HashSet<String>>,
-    /// The number of this broker's last registration with the name servers whose topics the discovery task has
-    /// processed. `None`: the task does not run.
+    /// The number of the last registration whose topics the discovery task has processed. `None` if the task does not
+    /// run.
     pub(crate) last_covered_registration: OrderedWatch<Option<u64>>,
     pub(crate) known_readers: Mutex<KnownReaders>,
     /// Why the last discovery round could not find the readers of some topics.
@@ -107,7 +107,7 @@ impl Positions {
         }
     }
 
-    /// Called when a group without an offset starts a queue at `begin`. Records a late start if that skips messages.
+    /// Called when a group without an offset starts a queue at `begin`.
     pub(super) fn record_late_start(&self, group: &str, topic: &str, queue_id: i32, begin: i64) {
         if begin <= self.first_offset(topic, queue_id) {
             return;
@@ -142,11 +142,10 @@ impl Positions {
         written.or_else(|| self.new_sets.unwritten_starts.get(group, topic))
     }
 
-    /// Records in the topic's late starts that `set` has answered. Call it once that answer has been processed.
+    /// Call this once the answer of `set` has been processed.
     pub(crate) fn confirm_starts(&self, topic: &str, set: &str) -> Result<(), Refusal> {
         let unwritten = &self.new_sets.unwritten_starts;
-        // `changed_starts` is called twice. The first call avoids taking the journal's lock if there is nothing to
-        // write. The second runs under the lock.
+        // `changed_starts` is first called without the journal's lock, to avoid taking it if there is nothing to write.
         let changed_starts = || {
             let mut starts = self.log.tables().late_starts.of_topic(topic);
             starts.extend(unwritten.of_topic(topic));
@@ -167,7 +166,6 @@ impl Positions {
         })
     }
 
-    /// Gives a reader from another set offsets at the beginning of each queue, unless it has some.
     pub(crate) fn adopt_reader(&self, group: &str, topic: &str) -> Result<(), Refusal> {
         let mut writer = self.log.writer()?;
         if self.offsets.has_offsets(group, topic) {
@@ -182,7 +180,6 @@ impl Positions {
         Ok(())
     }
 
-    /// Rewinds a group that was mistaken for a new one to the beginning, including its running members.
     pub(crate) fn rewind_reader(&self, group: &str, topic: &str) -> Result<(), Refusal> {
         let mut writer = self.log.writer()?;
         self.seek(&mut writer, (group, topic), &self.first_offsets(topic))?;

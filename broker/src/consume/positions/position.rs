@@ -1,5 +1,4 @@
-//! Computes a consumer group's position and backlog in a queue, including where a group without a committed offset
-//! starts.
+//! Computes a consumer group's position and backlog in a queue.
 
 use minimq_protocol::body::{ConsumeFromWhere, ReceivedQueue};
 use minimq_protocol::name;
@@ -19,7 +18,7 @@ pub(crate) struct Backlog {
     /// The offset of the oldest unfinished message.
     pub(crate) oldest: i64,
     pub(crate) messages: i64,
-    /// The messages that were deleted unread: those between the group's offset and the start of the queue.
+    /// The number of messages that were deleted unread.
     pub(crate) expired: i64,
     pub(crate) end: i64,
 }
@@ -51,20 +50,19 @@ impl Positions {
         }
     }
 
-    /// A group's offset in a queue. If none is stored, this is where a new consumer would start.
+    /// If the group has no stored offset, this is where a new consumer would start.
     pub(crate) fn position(&self, group: &str, topic: &str, queue_id: i32) -> i64 {
         let known = self.known_position(group, topic, queue_id);
         known.unwrap_or_else(|| self.start_offset(group, topic, queue_id))
     }
 
-    /// Like [`Positions::position`], but `None` if no offset is stored.
     pub(crate) fn known_position(&self, group: &str, topic: &str, queue_id: i32) -> Option<i64> {
         let stored = self.offsets.get(group, topic, queue_id);
         let known = stored.filter(|offset| *offset >= 0)?;
         Some(known.max(self.first_offset(topic, queue_id)))
     }
 
-    /// The offset of a queue's oldest message. Unconsumed messages below it count as lost, not as lag.
+    /// Unconsumed messages below this offset count as lost, not as lag.
     pub(crate) fn first_offset(&self, topic: &str, queue_id: i32) -> i64 {
         self.store.reader().min_offset(topic, queue_id).get().max(0)
     }
@@ -78,8 +76,8 @@ impl Positions {
             .first_queue_offset(topic, queue_id)
         {
             0 => 0,
-            // Cap the watermark at the queue's minimum offset: just after a purge, the watermark may cover messages
-            // that have not reached the consume queue yet.
+            // Just after a purge, the watermark may cover messages that are not dispatched yet, so cap it at the
+            // queue's minimum offset.
             first => first.min(self.store.reader().min_offset(topic, queue_id).get()),
         }
     }
@@ -101,8 +99,7 @@ impl Positions {
         pulled.flatten().map_or(consumed, |at| at.max(consumed))
     }
 
-    /// The statistics of a queue that the group consumes by POP, or `None` if it does not. The result's
-    /// `oldest_timestamp` is left unset.
+    /// `None` if the group does not consume the queue by POP. The result's `oldest_timestamp` is left unset.
     pub(crate) fn receive_stats(
         &self,
         group: &str,
@@ -145,8 +142,8 @@ impl Positions {
             })
     }
 
-    /// Like `start_offset`, but for a group that really starts now. A timestamp is also searched in the archive, which
-    /// may block, and the start is recorded if it skips messages.
+    /// Like `start_offset`, but for a group that really starts now. It records a late start, and also searches the
+    /// archive for a timestamp, which may block.
     pub(crate) fn exact_start_offset(
         &self,
         group: &str,
@@ -167,14 +164,13 @@ impl Positions {
         Ok(begin)
     }
 
-    /// The start offset, if the group starts at the beginning or the end of the queue. `None`: it starts at a
-    /// timestamp.
+    /// `None` if the group starts at a timestamp.
     fn start_at_either_end(&self, group: &str, topic: &str, queue_id: i32) -> Option<i64> {
         let reader = self.store.reader();
         let min = self.first_offset(topic, queue_id);
         // Whatever the consumer's setting, start at the beginning if the queue is a retry queue, is young, or was added
-        // after the group began to read the topic. `default_offset` requires the whole topic to be young. That would
-        // take quadratic time here, because callers loop over all queues.
+        // after the group began to read the topic. Unlike `default_offset`, this does not require the whole topic to be
+        // young. That check would take quadratic time, because callers loop over all queues.
         if topic.starts_with(name::RETRY_PREFIX)
             || self.must_read_all(group, topic)
             || self.is_fully_in_memory(topic, queue_id)
@@ -188,7 +184,7 @@ impl Positions {
         }
     }
 
-    /// Whether the queue is young: all its messages, from offset 0 on, are still in memory.
+    /// Whether the queue is young.
     pub(super) fn is_fully_in_memory(&self, topic: &str, queue_id: i32) -> bool {
         let reader = self.store.reader();
         let tiers = TieredQueue::of(&self.store, topic, queue_id);
@@ -198,8 +194,7 @@ impl Positions {
         if tiers.local().start > 0 || begins_in_archive() {
             return false;
         }
-        // Read the first message. The store sets `suggest_pulling_from_slave` if a message is too far behind the log's
-        // end to be in memory, so that flag tells whether the queue is young.
+        // The store sets `suggest_pulling_from_slave` if the message is too far behind the log's end to be in memory.
         let first = GetRequest {
             topic,
             queue_id,

@@ -1,7 +1,6 @@
 //! Moves a pulling group to other offsets. The target is stored as the group's offset, and the seek stays *pending*
-//! until the group pulls or commits there. Meanwhile `history.rs` sends its pulls to the target, and ignores its other
-//! commits. So a seek also reaches the consumers that ignore the broker's notice of it, or are not connected at the
-//! moment.
+//! until the group pulls or commits there. Meanwhile `history.rs` redirects the group's pulls to the target, and
+//! ignores its other commits. So a seek also reaches consumers that are offline or ignore the broker's notification.
 
 use crate::base::Refusal;
 use crate::log::journal::{StoreLog, Writer};

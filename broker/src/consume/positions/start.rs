@@ -16,7 +16,6 @@ use crate::state::{MAX_QUEUES, QueueOffsets, offset_changes};
 use super::connection::ConnectionReads;
 use super::{GroupQueue, Positions};
 
-/// A client's question about a queue's offsets.
 #[derive(Clone, Copy)]
 pub(crate) enum Lookup {
     Start,
@@ -67,8 +66,8 @@ impl Positions {
         0..self.topics.queue_count(topic).min(MAX_QUEUES)
     }
 
-    /// Called with the offset of a consumer's pull or commit, once `history.rs` has believed it. Stores the group's
-    /// start if this is the group's first read of the topic.
+    /// Stores the group's start if this is its first read of the topic. `offset` comes from a pull or commit that
+    /// `history.rs` has believed.
     pub(crate) fn start_if_new(
         &self,
         reads: &mut ConnectionReads,
@@ -110,8 +109,8 @@ impl Positions {
         }
         if let Some(time_ms) = lookups.time_ms {
             let starts = self.offsets_at(topic, time_ms)?;
-            // A search by RocketMQ's clients finds the message nearest to their time. That may be the last message
-            // before the time, so allow a difference of 1.
+            // A search by RocketMQ's clients finds the message nearest to their time, which may be the last one before
+            // it. So allow a difference of 1.
             let is_near = |start: &i64| start.abs_diff(offset) <= 1;
             if starts.get(&queue.queue_id).is_some_and(is_near) {
                 self.store_start(group, topic, &starts)?;
@@ -129,7 +128,7 @@ impl Positions {
         self.store_start(group, topic, &starts)
     }
 
-    /// Called when another broker set announces that a group has started there. The group gets this set's messages from
+    /// Called when another set announces that the group has started there. The group gets this set's messages from
     /// `since_ms` on.
     pub(crate) fn start_as_announced(
         &self,

@@ -37,8 +37,7 @@ impl PullPlan {
         });
     }
 
-    /// Loads the messages into the cache and reads them without blocking. Repeats the load if the read still misses the
-    /// cache.
+    /// Loads the messages into the cache and reads them without blocking.
     async fn read_from_archive(&self, pulls: &Pulls) -> Result<PullRead, ReadError> {
         let deadline = Instant::now() + ARCHIVE_READ_TIMEOUT;
         loop {
