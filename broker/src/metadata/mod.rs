@@ -49,8 +49,8 @@ pub(crate) struct Metadata {
     /// If this broker took over from a master that wrote no journal, such as a RocketMQ broker: the end offset of the
     /// commit log at the takeover. Otherwise 0.
     pub(crate) inherited_end: AtomicI64,
-    /// When a request last deleted any group, in ms since 1970. Copying a group from another set waits briefly after
-    /// that, so as not to bring the deleted group back.
+    /// When a request last deleted any group, in ms since 1970. The broker waits briefly after a deletion before it
+    /// copies a group from another set, so that it does not bring the deleted group back.
     pub(crate) group_deleted_ms: AtomicI64,
 }
 

@@ -31,14 +31,14 @@ impl Metadata {
         let Ok(mut writer) = self.log.writer() else {
             return Some(created);
         };
-        // Check again under the lock: another request may have created the group.
+        // Another request may have created the group before this one got the lock.
         if let Some(known) = self.groups.get(group) {
             return Some(known);
         }
         match self.add_group(&mut writer, (*created).clone().into()) {
             Ok(()) => tracing::info!(group, "consumer group created"),
-            // `kind` is set if the broker cannot write at the moment. The group is then used without being persisted.
-            // Without a `kind`, the group itself is refused, for example because of `maxGroups`.
+            // A refusal without a `kind` concerns the group itself, for example because of `maxGroups`. One with a
+            // `kind` only means that the broker cannot write at the moment.
             Err(refusal) if refusal.kind.is_none() => return None,
             Err(_) => {}
         }

@@ -1,6 +1,5 @@
 //! Creates topics on first use: by a send, for a group's retries, or for dead letters (`TopicConfigManager` of RocketMQ
-//! 4.9.8). *Unit mode* is a RocketMQ client option for deployments that are partitioned into "units"; here it only sets
-//! a flag on the new topic.
+//! 4.9.8). RocketMQ's client option *unit mode* only sets a flag on the new topic.
 
 use std::sync::Arc;
 
@@ -35,7 +34,7 @@ pub struct Wanted<'a> {
 }
 
 impl Metadata {
-    /// The topic of a send. Created if it does not exist and may be created.
+    /// Returns the topic of a send, creating it if it is missing.
     ///
     /// # Errors
     /// The topic may not be created, or the limit of topics is reached.
@@ -125,9 +124,8 @@ impl Metadata {
         Ok(topic)
     }
 
-    /// Checks a topic that is being auto-created against the catalog. If the catalog lists a topic, it also decides
-    /// which brokers have it, so auto-creating that topic is refused. The exception is a retry or dead-letter topic,
-    /// which is created with the catalog's attributes.
+    /// Refuses to auto-create a topic that the catalog lists, because the catalog decides which brokers have it. The
+    /// exception is a retry or dead-letter topic, which is created with the catalog's attributes.
     fn apply_catalog_entry(&self, mut topic: FullTopic) -> Result<FullTopic, Refusal> {
         let name = &topic.topic_name;
         let Some(entry) = self.log.tables().catalog.entry(&Kind::Topic.key(name)) else {
@@ -142,8 +140,8 @@ impl Metadata {
             return Err(Refusal::new(response::TOPIC_NOT_EXIST, remark));
         }
         let entry: TopicEntry = entry.decode().unwrap_or_default();
-        // Copy the attributes that this broker supports. The error about the other attributes is ignored here, because
-        // the broker already reports the catalog entry as not fully applied.
+        // Ignore the error about unsupported attributes, because the broker already reports the catalog entry as
+        // pending.
         let _ = self.set_supported_attributes(&mut topic, entry.attributes);
         Ok(topic)
     }

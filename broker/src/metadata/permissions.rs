@@ -13,7 +13,7 @@ use crate::config::BrokerConfig;
 
 use super::Metadata;
 
-/// The suffix that RocketMQ appends to many error texts (remarks).
+/// The suffix that RocketMQ appends to many remarks.
 pub(crate) const FAQ: &str = "\nSee http://rocketmq.apache.org/docs/faq/ for further details.";
 
 impl Metadata {
@@ -72,8 +72,8 @@ impl Metadata {
         Err(self.missing_group_refusal(group, String::new()))
     }
 
-    /// Refuses a topic name that is too long. For a retry topic (a prefix plus a group name), only the group name is
-    /// checked, because RocketMQ's consumers subscribe to their retry topic even if the prefix makes its name too long.
+    /// Refuses a topic name that is too long. For a retry topic, only the group's name is checked, because RocketMQ's
+    /// consumers subscribe to their retry topic even if the prefix makes its name too long.
     pub(crate) fn check_topic_length(&self, topic: &str) -> Result<(), Refusal> {
         match topic.strip_prefix(name::RETRY_PREFIX) {
             Some(group) => self.check_group_length(group),

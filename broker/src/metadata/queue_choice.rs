@@ -1,5 +1,5 @@
-//! Makes sure that a message lands where consumers will read it. Chooses a queue if the sender chose none. For a
-//! waiting message, also handles a destination queue or topic that has disappeared meanwhile.
+//! Makes sure that a message lands where consumers will read it, even if its queue or topic has disappeared while the
+//! message waited.
 
 use std::sync::atomic::Ordering;
 
@@ -26,10 +26,9 @@ impl Metadata {
 
     /// Recreates the destination topic of a delayed or transactional message, if a failover may have lost the topic.
     ///
-    /// Some masters, such as Apache RocketMQ's, do not replicate topic changes through the commit log: their slaves
-    /// copy the topics only periodically. A promoted slave may thus have a message but not its topic, and consumers
-    /// would never find the message. This affects only messages below `inherited_end`, the log offset at which this
-    /// broker took over from such a master.
+    /// The slaves of some masters, such as Apache RocketMQ's, copy the topics only periodically, and not through the
+    /// commit log. A promoted slave may thus have a message but not its topic, and consumers would never find the
+    /// message. This affects only messages below `inherited_end`.
     pub(crate) fn recreate_topic_lost_in_failover(
         &self,
         message: &MessageView,

@@ -18,7 +18,7 @@ pub(crate) const REGISTRATION_WAIT: Duration = Duration::from_millis(300);
 /// topic table.
 const MAX_INCREMENTAL_CHANGES: usize = 64;
 
-/// Counts changes, and records which of them the name servers know.
+/// Counts the changes since startup, and how many of them are registered.
 #[derive(Debug, Default)]
 pub struct Registration {
     pub(crate) changed: Notify,
@@ -96,8 +96,8 @@ impl Registration {
             .await;
     }
 
-    /// Like `wait_until_registered`, but for at most `REGISTRATION_WAIT`. A client that has created a topic then finds
-    /// it in its next route query, as with RocketMQ 4.9.8, which registers before it answers.
+    /// Waits for the registration, for at most `REGISTRATION_WAIT`. A client that has created a topic then finds it in
+    /// its next route query, as with RocketMQ 4.9.8, which registers before it answers.
     pub(crate) async fn wait_briefly(&self, stopping: &CancellationToken) {
         self.wait_with_timeout(REGISTRATION_WAIT, stopping).await;
     }

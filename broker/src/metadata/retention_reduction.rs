@@ -2,9 +2,8 @@
 //! settings. A reduction removes messages, so shortening `reserve.time` needs the right to delete the topic. Broker
 //! settings need an admin anyway.
 //!
-//! A topic keeps its messages for the longer of its configured and its recorded retention. To shorten the retention of
-//! an archived topic, a request must therefore lower both. It first computes its reductions, while the old values still
-//! apply, and then writes the new values.
+//! To shorten the retention of an archived topic, a request must lower both the configured and the recorded retention.
+//! It first computes its reductions, while the old values still apply, and then writes the new values.
 
 use minimq_common::acl::internal::{AccessLevel, Rights};
 use minimq_common::config::{Reading, Section};
@@ -94,9 +93,8 @@ impl Metadata {
                 .is_some_and(|entry| config.set(key, entry.value, Reading::RunTime).is_ok())
         };
         let sets_log_retention = apply_setting("fileReservedTime");
-        // Only a master lowers the recorded retention of dead letters, and not for the value 0, which means "not set".
-        // A request that repeats the current value counts too, because the recorded retention may still be higher, from
-        // an earlier run or master.
+        // Only a master lowers the recorded retention of dead letters. The value 0 means "not set". A request that
+        // repeats the current value counts too, because an earlier run or master may have recorded a longer retention.
         let sets_dlq_retention = apply_setting("deadLetterReserveTime")
             && config.archive.dead_letter_hours > 0
             && !config.is_slave();
@@ -107,8 +105,8 @@ impl Metadata {
         let reduction_of = |(topic, entry): (String, FullTopic)| {
             // Skip system topics.
             self.check_name(&topic).ok()?;
-            // `deadLetterReserveTime` overrides the recorded retention, so the configured one becomes the new value.
-            // `fileReservedTime` does not, so the longer of the two still applies.
+            // `deadLetterReserveTime` overrides the recorded retention, so the configured retention applies.
+            // `fileReservedTime` does not override it, so the effective retention applies.
             let hours = if sets_dlq_retention
                 && topic.starts_with(name::DLQ_PREFIX)
                 && topic_retention_hours(&entry).is_none()
@@ -129,8 +127,7 @@ impl Metadata {
             .collect()
     }
 
-    /// Runs `update`, which changes broker settings, and writes the resulting reductions to the archive table. Also
-    /// returns a handle for waiting until that write is durable.
+    /// Runs `update`, which changes broker settings, and writes the resulting reductions to the archive table.
     pub(crate) fn update_with_reductions<T>(
         &self,
         reductions: &[RetentionReduction],
@@ -143,8 +140,8 @@ impl Metadata {
             return Ok((update()?, PendingChange::NONE));
         }
         let durability = self.log.capture_durability().with_forced_fsync();
-        // Acquire the journal's writer before `update` runs. If that fails, neither the settings nor the archive table
-        // change.
+        // Take the journal's writer before `update` runs, so that the settings stay unchanged if no writer is
+        // available.
         let mut writer = self.log.writer()?;
         let updated = update()?;
         writer.write(self.archive_table_changes(&self.config.to_arc(), reductions))?;
@@ -155,7 +152,6 @@ impl Metadata {
         reduction.new_hours < self.log.tables().recorded_retention_hours(&reduction.topic)
     }
 
-    /// The changes that lower the recorded retention of the reduced topics.
     pub(crate) fn archive_table_changes(
         &self,
         config: &BrokerConfig,
@@ -190,8 +186,8 @@ impl Metadata {
     }
 
     /// Returns the changes that lower the recorded retention of retry topics, for the groups that read the reduced
-    /// topic. A retry topic inherits its retention from its group's topics. If its retention equals `old_hours`, it may
-    /// have come from the reduced topic, and is therefore recomputed.
+    /// topic. A retry topic inherits its retention from its group's topics. A retention that equals `old_hours` may
+    /// have come from the reduced topic, so it is recomputed.
     fn retry_topic_reductions(&self, reduction: &RetentionReduction) -> Vec<Change> {
         let config = self.config.to_arc();
         let tables = self.log.tables();

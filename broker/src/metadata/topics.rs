@@ -65,8 +65,8 @@ impl Metadata {
         Ok(())
     }
 
-    /// Replaces a topic's attributes with those of `requested` that this broker supports. If some are unsupported, it
-    /// still sets the others, and returns an error that names an unsupported one.
+    /// Replaces a topic's attributes with those of `requested` that this broker supports, even if it returns an error.
+    /// The error names an unsupported attribute.
     pub(crate) fn set_supported_attributes(
         &self,
         topic: &mut FullTopic,

@@ -1,5 +1,4 @@
-//! Prometheus metrics of the archive: its health, size and upload backlog. They come from local state, without a
-//! request to the archive.
+//! Prometheus metrics of the archive. They come from local state, without a request to the archive.
 
 use std::fmt;
 

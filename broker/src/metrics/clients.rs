@@ -1,5 +1,4 @@
-//! Writes the Prometheus metrics that count the broker's producer and consumer connections, by client language and
-//! version.
+//! Prometheus metrics of producer and consumer connections, by client language and version.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

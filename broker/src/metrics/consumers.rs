@@ -38,7 +38,6 @@ impl QueueProgress {
             .map_or(pull_mode_lag, |(in_flight, waiting)| in_flight + waiting)
     }
 
-    /// The number of messages that have not been handed to a consumer yet.
     fn ready(&self) -> i64 {
         self.in_flight_and_waiting.map_or(
             (self.max_offset - self.pull_offset).max(0),
@@ -183,8 +182,8 @@ fn write_losses(losses: &Losses, series: &mut Series<'_>) -> fmt::Result {
 }
 
 pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
-    // A slave that copies its master's log reports nothing. The master reports the same lag, and dashboards that sum
-    // over all brokers would count it twice. A slave that cannot copy does report, since its master may be gone.
+    // A slave reports only if it cannot copy the log, since its master may then be gone. Otherwise the master reports
+    // the same lag, and dashboards that sum over all brokers would count it twice.
     if broker.config.get().is_slave() && broker.write_problem().is_none() {
         return Ok(());
     }

@@ -1,7 +1,6 @@
 //! The Prometheus metric of type mismatches in message filters.
 //!
-//! A mismatch is a message with a field whose type an attached expression cannot compare. Mismatches are counted by
-//! *kind*: the field's path, the type found there, and a hint for the filter's author.
+//! A mismatch is a message with a field whose type an attached expression cannot compare.
 
 use std::fmt;
 

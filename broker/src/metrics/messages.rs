@@ -34,7 +34,7 @@ impl StoredRow {
 
 pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     let stored_by_topic = broker.stats.puts.all().into_iter();
-    // Retry and dead-letter topics are left out here. Dead letters are counted by group below.
+    // Dead letters are counted by group below.
     let stored: Vec<StoredRow> = stored_by_topic
         .filter(|(topic, _)| !is_retry_or_dlq_topic(topic))
         .flat_map(|(topic, puts)| {
@@ -85,7 +85,6 @@ pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Re
     Ok(())
 }
 
-/// The labels for a statistics key of the form `topic@group`.
 fn labels_of(key: &str) -> [(&str, &str); 3] {
     let (topic, group) = key.split_once('@').unwrap_or((key, ""));
     [

@@ -1,6 +1,6 @@
 //! Prometheus metrics and health of a broker, with the names, labels and histogram buckets of RocketMQ 5.x
 //! (`BrokerMetricsManager`, `DefaultStoreMetricsManager` and `RemotingMetricsManager` of RocketMQ 5.3.3). Names that
-//! 5.x does not have start with `minimq_`. The values are read from the broker's state at each scrape.
+//! 5.x does not have start with `minimq_`.
 //!
 //! To add metrics for another component, add a file here and list its function in `COLLECTORS`.
 
@@ -56,8 +56,8 @@ impl Monitored for Broker {
     }
 
     fn is_master(&self) -> bool {
-        // A master that has lost contact with its in-sync slaves refuses metadata changes. One of those slaves may have
-        // been elected in its place, so this broker is then not reported as master.
+        // A master that has lost contact with its in-sync slaves refuses metadata changes. It is then not reported as
+        // master, because one of those slaves may have been elected in its place.
         !self.config.get().is_slave() && self.log.check_changes_allowed().is_ok()
     }
 
@@ -66,7 +66,6 @@ impl Monitored for Broker {
     }
 
     fn figures(&self, series: &mut Series<'_>) -> fmt::Result {
-        // `sickness` reports faults of this machine, such as a hung disk, and needs no disk I/O itself.
         sickness::write_metrics(self, series)?;
         // The other collectors would block on the hung disk, and the whole scrape would fail.
         if self.replication.disk_hangs() {
@@ -75,7 +74,6 @@ impl Monitored for Broker {
         COLLECTORS
             .iter()
             .try_for_each(|collect| collect(self, series))?;
-        // Add the metrics of the proxy, if one runs in this process.
         self.proxy
             .get()
             .into_iter()

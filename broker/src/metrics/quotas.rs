@@ -1,4 +1,4 @@
-//! Prometheus metrics of the broker's quotas: their limits, their use, and how often they have throttled a request.
+//! Prometheus metrics of quotas.
 
 use std::fmt;
 

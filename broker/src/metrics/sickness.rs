@@ -1,6 +1,5 @@
-//! Prometheus gauges for faults of the broker's machine: its disk hangs, its disk is much slower than those of the
-//! other replicas, or its slaves could not reach it while it was master. Also exports the underlying disk timings.
-//! Collecting them needs no disk I/O, so it works while the disk hangs.
+//! Prometheus gauges for faults of the broker's machine, and for its disk timings. Collecting them needs no disk I/O,
+//! so it works while the disk hangs.
 
 use std::fmt;
 

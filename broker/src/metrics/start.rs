@@ -48,7 +48,7 @@ impl Monitored for StartupStatus {
     }
 }
 
-/// Starts the HTTP endpoint for metrics and health, before the store is open. `None` if no endpoint is configured.
+/// Starts the HTTP endpoint for metrics and health. `None` if no endpoint is configured.
 pub(crate) fn start_monitoring(
     config: &BrokerConfig,
     status: Arc<StartupStatus>,

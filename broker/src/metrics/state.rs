@@ -1,5 +1,4 @@
-//! General Prometheus gauges of the broker: the numbers of topics, groups, long polls and filter servers, its start
-//! time, and how far it has applied the catalog.
+//! General Prometheus gauges of the broker.
 
 use std::fmt;
 

@@ -82,7 +82,6 @@ fn write_disk_space(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
         config.store_path_root_dir.join("consumequeue"),
         config.store_path_root_dir,
     ]);
-    // Keep one folder for each device.
     let mut devices = HashSet::new();
     folders.retain(|folder| {
         folder

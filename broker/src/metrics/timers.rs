@@ -1,4 +1,4 @@
-//! Prometheus metrics of timers: how many wait, how many were recalled, and how late they were delivered.
+//! Prometheus metrics of timers.
 
 use std::fmt;
 use std::sync::atomic::Ordering;

@@ -23,9 +23,9 @@ use crate::log::journal::GapCause;
 use super::{Opened, Opener};
 
 impl Opener<'_> {
-    /// After a crash, recovery cannot always tell whether the log has lost acknowledged records at its end. This
-    /// function then fetches any intact records that another member has after that end, within the same log file. It
-    /// does not wait for absent members, because any killed process can leave this doubt.
+    /// Fetches any intact records that another member has after the end of the local log, within the same log file.
+    /// This is needed because recovery cannot always tell whether a crash has lost acknowledged records there. It does
+    /// not wait for absent members, because any killed process can leave this doubt.
     pub(super) fn patch_for_suspect_tail(&self, store: &Store) -> Option<Patch> {
         let DoubtfulEnd { at, epoch } = DoubtfulEnd::of(store, self.store_config.role)?;
         let log = store.log();
@@ -58,7 +58,6 @@ impl Opener<'_> {
                     .iter()
                     .any(|patch| part.log_range().contains(&patch.at))
             });
-            // Turn to the journal's gaps only when no damaged range can be patched.
             let is_for_journal = patches.is_empty();
             if is_for_journal {
                 patches = self.patches_for_journal(&opened);
@@ -71,8 +70,6 @@ impl Opener<'_> {
             if is_for_journal && opened.journal.gaps() == gaps {
                 return Ok(opened);
             }
-            // A range that is still damaged after its patch fails the start, unless `skipDamagedRecords` allows giving
-            // it up.
             let mut still_damaged = opened.damaged_ranges().undecided();
             still_damaged.retain(|part| {
                 ranges_to_patch
@@ -156,8 +153,8 @@ impl Opener<'_> {
     }
 
     /// The members from which records past the end of the local log may be fetched. A slave may use only members in its
-    /// own last epoch. Records of a later master would contradict the slave's epoch history, and the slave's log would
-    /// then be truncated and copied again at each start.
+    /// own last epoch. Records of a later master would contradict its epoch history, so its log would be truncated and
+    /// copied again at each start.
     fn sources_for_lost_tail<'s>(&'s self, store: &'s Store) -> RepairSources<'s> {
         let mut members = self.repair_sources(store);
         if self.store_config.role == StoreRole::Slave
