@@ -61,8 +61,8 @@ impl Opener<'_> {
         let gaps = opened.journal.gaps();
         let may_become_slave = config.is_slave() || config.store.enable_controller_mode;
         // While a damaged range awaits a copy, this broker must not be master: new messages would take the queue
-        // offsets of the missing ones. This check is skipped if the journal has gaps that no operator has accepted,
-        // because the error about those gaps, below, is more helpful.
+        // offsets of the missing ones. If the journal has gaps that no operator has accepted, they are reported below
+        // instead, because that error is more helpful.
         if let Some(damaged_range) = opened.damaged_ranges().first_unrepaired()
             && (gaps.is_empty() || journal.log().are_accepted(&gaps))
         {
@@ -73,15 +73,14 @@ impl Opener<'_> {
             tracing::error!("{}", awaiting_repair_message(&damaged_range));
         }
         if gaps.is_empty() {
-            // The journal is complete. Import any JSON files that this broker did not export itself, such as those of
-            // RocketMQ or an operator.
+            // Import any JSON files that this broker did not export itself, such as those of RocketMQ or an operator.
             import_files(journal, config, self.environment.clock.now_ms())?;
         } else if journal.log().are_accepted(&gaps) {
             for line in opened.salvage()? {
                 tracing::error!("{line}");
             }
-            // The lost records may have listed uploads to the archive. So that consumers do not skip those messages,
-            // assume that the archive has all messages that have left the commit log.
+            // The lost records may have listed uploads to the archive. Assume that the archive has all messages that
+            // have left the commit log, so that consumers do not skip them.
             unlisted::extend_archived_ranges(config, &opened.store, journal.tables());
         } else if may_become_slave && gap_from_later_release(&gaps).is_none() {
             // Start anyway: another member may supply the records later.
@@ -92,7 +91,8 @@ impl Opener<'_> {
             return Err(refusal);
         }
         // A log with epochs is replicated, so another member may yet repair it. Make readers wait for that repair
-        // instead of skipping damaged records. This comes last, because rebuilding the tables has to skip them.
+        // instead of skipping damaged records. This comes last, because rebuilding the tables has to skip those
+        // records.
         if opened.store.log_store().epochs().is_some() {
             opened.damaged_ranges().let_readers_wait();
         }

@@ -62,7 +62,7 @@ pub(crate) fn repair_in(
         Ok(vec![
             "The journal is whole, and nothing is lost. The broker can be started.".to_owned(),
         ])
-    // This gap is not damage, but a record that only a later release can read. Its loss must not be accepted.
+    // A record that only a later release can read is not damaged, so its loss must not be accepted.
     } else if gap_from_later_release(&gaps).is_some() {
         Err(opener.gap_error(&opened))
     } else {
@@ -77,9 +77,8 @@ pub(crate) fn repair_in(
         lines.push("Start the broker, and make the lost changes again. As master it gives these tables to all members \
                     of its set.".to_owned());
         opened.journal.log().accept(&gaps)?;
-        // The store also lists these gaps as damaged ranges that await repair, which would make readers wait. Resolve
-        // those ranges: a truncated end of the log is left for replication to restore, and any other range is given up,
-        // so that readers skip it.
+        // The store also lists these gaps as damaged ranges that await repair, which would make readers wait. So leave
+        // a truncated end of the log for replication to restore, and give up the other ranges.
         for damaged_range in opened.damaged_ranges().undecided() {
             if gaps
                 .iter()

@@ -10,8 +10,8 @@ use crate::config::BrokerConfig;
 use crate::state::{ArchiveEdit, ArchivedTopic, Change, Tables, archive_retention_hours};
 
 /// Extends each queue's archived range up to the queue's first local message. This assumes that the messages which have
-/// left the commit log are in the archive. A queue without a range gets the start `UNKNOWN_START`; the topic's manifest
-/// in the archive later supplies the real start.
+/// left the commit log are in the archive. A queue without a range starts at `UNKNOWN_START`, until the topic's
+/// manifest supplies the real start.
 pub(super) fn extend_archived_ranges(config: &BrokerConfig, store: &Store, tables: &Tables) {
     let mut topics = tables.archived.topics();
     topics.retain(|topic| tables.recorded_retention_hours(topic) > 0);
@@ -39,8 +39,7 @@ pub(super) fn extend_archived_ranges(config: &BrokerConfig, store: &Store, table
             let first_unlisted = listed
                 .end
                 .max(tables.low_watermarks.first_queue_offset(&topic, id));
-            // If messages before the start of the local queue are neither listed nor known to be lost, extend the
-            // listed range over them.
+            // Some messages before the start of the local queue are neither listed nor known to be lost.
             if archived_topic.losses.skip_lost(id, first_unlisted) < queue.min_offset() {
                 extended_ranges.push((id, listed.start..queue.min_offset()));
             }

@@ -16,7 +16,6 @@ pub(crate) enum Wait {
     NewTopic,
 }
 
-/// What the answer to a stored send must wait for, and whether it reports a missing slave.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Confirmation {
     pub(crate) wait: Wait,

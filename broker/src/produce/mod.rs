@@ -85,8 +85,7 @@ impl Sends {
             self.append_all(messages, outcomes).await;
             return Skipped::new();
         }
-        // Collect the length of the deduplication window for each message. Also note the half messages: each counts as
-        // a new transaction only if deduplication does not skip it.
+        // Note the half messages, because each counts as a new transaction only if deduplication does not skip it.
         let mut windows_ms = Vec::with_capacity(messages.len());
         let mut half_messages = Vec::new();
         for (_, plan) in plans {

@@ -43,7 +43,7 @@ pub(crate) struct SendMessage<'c> {
     pub(crate) body: &'c [u8],
     /// The client's version.
     pub(crate) version: i32,
-    /// If a proxy has forwarded the send: the address of its gRPC client.
+    /// The address of the gRPC client, if a proxy has forwarded the send.
     pub(crate) sdk_peer: Option<SocketAddr>,
 }
 
@@ -70,10 +70,10 @@ pub(crate) struct Plan<'c> {
     pub(crate) ordered: bool,
     pub(crate) expects_reply: bool,
     pub(crate) due_ms: Option<i64>,
-    /// The number of messages: 1, or the size of the batch.
     pub(crate) count: usize,
     pub(crate) created_topic: bool,
-    /// The message was sent to a retry topic, but has no attempts left or no room for the properties of a retry.
+    /// The message was sent to a retry topic, but becomes a dead letter because it has no attempts left, or no room for
+    /// the properties of a retry.
     pub(crate) is_dead_letter: bool,
     /// The topic's `dedup.window`.
     pub(super) dedup_window_ms: Option<i64>,
@@ -164,7 +164,6 @@ impl Planner<'_> {
         Err(Refusal::new(response::MESSAGE_ILLEGAL, remark))
     }
 
-    /// Turns a consumer's retry into a dead letter at once if its properties have grown too large to store.
     fn dead_letter_if_oversized(
         &self,
         plan: &mut Plan<'_>,
@@ -176,8 +175,7 @@ impl Planner<'_> {
             return Ok(());
         }
         let sent = plan.header.properties.unwrap_or_default().as_bytes();
-        // Start again from the properties as sent, and shrink them to fit. A dead letter is no half message, so remove
-        // the flag `TRAN_MSG`, which a message keeps after its commit.
+        // A dead letter is not a half message, so remove the flag `TRAN_MSG`, which a message keeps after its commit.
         let stored = rewrite(sent, &[(property::TRAN_MSG, "")], scratch)?.text;
         let shrunk = shrink_to_fit(Properties::from_bytes(&scratch[stored]), |len| len <= room);
         if shrunk.as_str().len() > MAX_PROPERTIES_LEN {
@@ -214,7 +212,7 @@ impl Planner<'_> {
         }
     }
 
-    /// Validates and returns the destination topic and queue. These checks apply to every kind of send.
+    /// Validates and returns the destination topic and queue, for every kind of send.
     pub(crate) fn target(
         &mut self,
         header: &SendMessageRequest<'_>,
@@ -318,8 +316,8 @@ impl Planner<'_> {
             }
             Some(topic) => Ok(topic),
             None => {
-                // Check for a full disk before creating the topic, because the topic's journal record would use up the
-                // space reserved for metadata.
+                // Check for a full disk first, because the new topic's journal record would use up the space reserved
+                // for metadata.
                 self.sends.log.check_accepts_messages()?;
                 self.created_topic = true;
                 self.sends.metadata.topic_for_send(Wanted {
@@ -382,8 +380,7 @@ impl Planner<'_> {
         }
         plan.waits_for_store = rewritten.waits;
         plan.ordered = rewritten.ordered;
-        // A retry keeps `REPLY_TO_CLIENT`, but its sender is a consumer that failed on the message, and not the client
-        // that waits for the reply.
+        // A retry keeps `REPLY_TO_CLIENT`, but its sender is a consumer, and not the client that waits for the reply.
         plan.expects_reply =
             rewritten.expects_reply && !plan.header.topic.starts_with(name::RETRY_PREFIX);
         plan.properties = rewritten.text;
@@ -429,8 +426,7 @@ impl Planner<'_> {
                 return Err(self.broker_forbidden("transaction message"));
             }
             plan.properties = rewrite(text, &destination, scratch)?.text;
-            // Count the open transaction in the stats. With deduplication this happens later, once the message is known
-            // not to be a duplicate.
+            // With deduplication, the transaction is counted later, once the message is known not to be a duplicate.
             if plan.dedup_window_ms.is_none() {
                 self.sends.stats.transactions.of(plan.header.topic).begun();
             }
@@ -440,8 +436,7 @@ impl Planner<'_> {
                 message_flag::with_transaction(plan.sys_flag, message_flag::TRANSACTION_NONE);
             return Ok(());
         }
-        // A delayed message. Its delay level is ignored if `sys_flag` marks it as a prepared or rolled-back
-        // transaction.
+        // The delay level is ignored if `sys_flag` marks the message as a prepared or rolled-back transaction.
         let transaction = message_flag::transaction(plan.sys_flag);
         let may_delay = matches!(
             transaction,
@@ -522,7 +517,6 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// Turns a retry into a dead letter if it has used up its attempts.
     fn dead_letter_if_exhausted(
         &self,
         plan: &mut Plan<'_>,
@@ -620,7 +614,6 @@ impl Planner<'_> {
         Ok(plan)
     }
 
-    /// Pushes the messages of `plan` to `out`.
     pub(crate) fn messages<'m>(
         &self,
         plan: &'m Plan<'_>,
@@ -669,8 +662,8 @@ impl Planner<'_> {
 }
 
 /// Selects which of the batch's properties are added to each of its messages. RocketMQ 5.x clients give a batch its own
-/// id, keys and tag, which must not replace those of the messages. So any property that a message has itself is left
-/// out, except for instructions to the broker.
+/// id, keys and tag, which must not replace those of the messages. So a property is left out if any message has it,
+/// unless it is an instruction to the broker.
 fn shared_properties<'t>(text: &'t str, body: &[u8]) -> Cow<'t, str> {
     let batch_properties = Properties::new(text);
     let is_for_broker = |name: &str| [property::WAIT, property::DELAY].contains(&name);

@@ -1,6 +1,6 @@
-//! Rewrites a message's encoded properties for storage: removes `WAIT`, and adds the broker's properties such as the
-//! cluster name (`SendMessageProcessor` of RocketMQ 4.9.8). The same pass extracts the properties that control how the
-//! message is handled.
+//! Rewrites a message's encoded properties for storage: removes `WAIT`, and adds the broker's properties
+//! (`SendMessageProcessor` of RocketMQ 4.9.8). The same pass extracts the properties that control how the message is
+//! handled.
 
 use std::ops::Range;
 
@@ -11,7 +11,6 @@ use minimq_protocol::timer::{WISHES, Wish as TimerProperty};
 use crate::base::Refusal;
 use crate::waiting::invalid_timer_value;
 
-/// What `rewrite` has written, and what it has found in the properties.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Rewritten {
     /// The range of the buffer that holds the rewritten properties.
@@ -57,8 +56,7 @@ pub(crate) fn rewrite(
         let name = &pair[..at];
         let value = &pair[at + 1..];
         if name.is_empty() || value.is_empty() {
-            // An empty property is dropped, unless it is one of `WISHES`, the properties that request a delivery time.
-            // If one of those is empty, the send is refused.
+            // `WISHES` are the properties that request a delivery time.
             if let Some(timer_name) = WISHES
                 .iter()
                 .find(|timer_name| timer_name.as_bytes() == name)

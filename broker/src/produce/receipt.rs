@@ -1,4 +1,4 @@
-//! Builds the content of the answer to a send (message ids, queue and offset) from the store's append results.
+//! Builds the content of the answer to a send from the store's append results.
 
 use minimq_protocol::internal::dedup::Placement;
 use minimq_protocol::message_id::{MAX_ID_LEN, OffsetId};
@@ -36,8 +36,8 @@ pub(crate) enum MessageIds {
 }
 
 impl Sends {
-    /// Builds the receipt of one send. `outcomes` has the results of its messages. Several sends are appended together,
-    /// and `skipped` is keyed by the index among all their messages: `outcomes[i]` has the key `first_index + i`.
+    /// `outcomes` has the results of this send's messages. `skipped` covers all sends that were appended together, so
+    /// `outcomes[i]` has the key `first_index + i` there.
     #[inline]
     pub(crate) fn receipt(
         &self,

@@ -1,6 +1,5 @@
-//! Validates a send: that the queue is writable, the bodies are within the size limit, and the messages have the
-//! topic's type. RocketMQ makes these checks in its gRPC proxy. Here the broker makes them, because the proxy's cached
-//! topic settings may be stale.
+//! Checks a send's queue, size and message type. RocketMQ makes these checks in its gRPC proxy. Here the broker makes
+//! them, because the proxy's cached topic settings may be stale.
 
 use minimq_protocol::body::TopicConfig;
 use minimq_protocol::code::response;

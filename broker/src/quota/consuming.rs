@@ -1,6 +1,5 @@
 //! Applies the consume-rate quotas of groups and accounts to pulls and receives. Before delivery, a request reserves
-//! one token per message from each quota's token bucket (`Meter`). It gets either a `Grant`, which refunds the unused
-//! tokens, or `Exceeded`, which says when to retry.
+//! one token per message from each quota's `Meter`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -74,7 +73,6 @@ impl Drop for Grant {
 }
 
 impl Exceeded {
-    /// When a throttled pull or receive should check the quota again.
     pub(crate) fn retry_at(&self) -> Instant {
         Instant::now() + self.wait.min(MAX_BACKOFF) + RETRY_JITTER.mul_f64(fastrand::f64())
     }

@@ -1,5 +1,6 @@
 //! The quota on a topic's bytes in the commit log. Its meter does not refill with time. Instead, the topic's size is
-//! estimated from its queues each second, and sends are added in between. So the quota needs no stored state.
+//! estimated from its queues each second, and the bytes of later sends are added to the estimate. So the quota needs no
+//! stored state.
 
 use std::time::Duration;
 

@@ -25,7 +25,6 @@ const BURST: Duration = Duration::from_millis(250);
 /// The reported rate is the average over this many complete seconds.
 const RATE_SECONDS: usize = 5;
 
-/// Tracks the use of one quota of one topic, group or account.
 #[derive(Debug)]
 pub(super) struct Meter {
     owner: Owner,
@@ -134,7 +133,6 @@ impl Meter {
         due.map(|size| size.measured_at = Some(now)).is_some()
     }
 
-    /// Records a new estimate of the topic's size.
     pub(super) fn set_stored(&self, estimate: i64) {
         if let Some(size) = &mut self.bucket.lock().log_size {
             size.bytes = (estimate as f64 * size.correction) as i64;
@@ -147,7 +145,7 @@ impl Meter {
         }
     }
 
-    /// `None` if a request may pass now. A topic that is too large has to wait for the next estimate.
+    /// Returns `None` if a request may pass now. A send to a topic that is too large has to wait for the next estimate.
     fn time_to_repay_debt(&self, now: Instant) -> Option<Duration> {
         let mut bucket = self.bucket.lock();
         bucket.refill(now);
@@ -163,7 +161,6 @@ impl Meter {
         self.bucket.lock().balance -= amount as f64;
     }
 
-    /// Refunds the `reserved` tokens, and charges the `used` ones.
     pub(super) fn settle(&self, reserved: usize, used: usize) {
         let mut bucket = self.bucket.lock();
         bucket.add(reserved as f64 - used as f64);
@@ -209,7 +206,6 @@ pub(super) fn check_all(meters: &[Option<Arc<Meter>>], now: Instant) -> Result<(
     }
 }
 
-/// A quota that is used up, and how long a request must wait for it.
 #[derive(Clone, Debug)]
 pub(crate) struct Exceeded {
     meter: Arc<Meter>,

@@ -87,7 +87,7 @@ impl Quotas {
         limit.filter(|limit| *limit > 0)
     }
 
-    /// The meter of a quota, with the limit that the tables have now. `None`: there is no such quota.
+    /// The meter of a quota, with the limit that the tables have now. `None` if there is no such quota.
     fn meter(&self, owner: Owner, name: &str, kind: QuotaKind) -> Option<Arc<Meter>> {
         let limit = self.limit(owner, name, kind)?;
         let known = self

@@ -56,7 +56,6 @@ impl SendQuotas {
                 QuotaKind::LogBytes => stored_bytes(header, body, count),
                 QuotaKind::SendRate | QuotaKind::ConsumeRate => count,
             };
-            // A send has reserved no tokens, so there are none to refund.
             meter.settle(0, amount);
         }
     }

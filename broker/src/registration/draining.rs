@@ -10,14 +10,14 @@ use minimq_protocol::body::FullTopic;
 use minimq_protocol::internal::catalog::entries::SetState;
 use minimq_protocol::{name, perm};
 
-/// Restricts the topics of a registration according to `state`. The broker's stored topics are not changed.
+/// The broker's stored topics are not changed.
 pub(super) fn restrict_topics(topics: &mut BTreeMap<String, FullTopic>, state: SetState) {
     if state == SetState::Active {
         return;
     }
     let is_retired = state == SetState::Retired;
-    // A registration of exactly one topic is an incremental update. Without that topic it would be empty, and name
-    // servers would take it to mean that the broker has no topics at all.
+    // A registration of exactly one topic is an incremental update, and must keep its topic. Name servers would take an
+    // empty registration to mean that the broker has no topics at all.
     if topics.len() > 1 {
         // Hide the template topic for auto-creation, because proxies create new topics at every set that has it.
         topics.remove(name::AUTO_CREATE_TOPIC);
@@ -30,7 +30,7 @@ pub(super) fn restrict_topics(topics: &mut BTreeMap<String, FullTopic>, state: S
         let topic = Arc::make_mut(&mut topic.base);
         topic.perm &= if is_retired { 0 } else { !perm::WRITE };
         // Clearing the write permission is not enough: strictly ordered producers ignore it, and the admin command
-        // `addWritePerm` sets it again. So also register no writable queues.
+        // `addWritePerm` sets it again.
         topic.write_queue_nums = 0;
     }
 }
