@@ -1,5 +1,4 @@
-//! The first step of a pull request. It checks that the group may read the queue, chooses the tag or SQL filter, and
-//! builds the `PullPlan` for the read. It also commits the offset that the request carries.
+//! Validates a pull, builds its `PullPlan`, and commits the offset that it carries.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -25,7 +24,7 @@ use super::plan::PullPlan;
 
 pub(crate) struct PullRequest<'r> {
     pub(crate) header: &'r PullMessageRequest<'r>,
-    /// Set if a filter server pulls on behalf of a consumer: that consumer's group.
+    /// The consumer's group, if a filter server pulls on its behalf.
     pub(crate) for_group: Option<&'r str>,
     pub(crate) peer: SocketAddr,
     pub(crate) rights: &'r Rights,
@@ -96,8 +95,7 @@ fn validate_and_plan(
     } else {
         filter_before_heartbeat(pulls, config, header)
     };
-    // The subscription's version is kept only if the filter comes from a heartbeat, because `revalidate` must look such
-    // a filter up again.
+    // `revalidate` uses the version to look up a filter from a heartbeat again.
     let sub_version = (!has_subscription && interim_filter.is_none()).then_some(header.sub_version);
     let filter = if let Some(filter) = interim_filter {
         Arc::new(filter)
@@ -145,7 +143,6 @@ fn validate_and_plan(
     })
 }
 
-/// The broker ids to suggest for the next pull: one for the normal case, and one for a consumer that is far behind.
 fn suggested_brokers(settings: &SubscriptionGroupConfig) -> (i64, i64) {
     (
         settings.broker_id,
@@ -153,9 +150,11 @@ fn suggested_brokers(settings: &SubscriptionGroupConfig) -> (i64, i64) {
     )
 }
 
-/// An interim filter, used until a heartbeat brings the group's subscription. Apache RocketMQ's consumers send
-/// heartbeats only every 30 s, so without this they would stall after a broker restart. Returns `None` if the group is
-/// online, has never committed in this queue, or has no usable saved SQL filter.
+/// The filter to use until a heartbeat brings the group's subscription. Apache RocketMQ's consumers send heartbeats
+/// only every 30 s, so they would otherwise stall after a broker restart.
+///
+/// Returns `None` if the group is online, has never committed in this queue, or needs an SQL filter and has no usable
+/// saved one.
 fn filter_before_heartbeat(
     pulls: &Pulls,
     config: &BrokerConfig,

@@ -25,8 +25,7 @@ const MAX_EMPTY_BATCHES: usize = 16;
 /// server, and shorter than the 10 s after which Apache RocketMQ's clients time out.
 const VERDICT_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// Returns the number of journal records if this broker is a slave and may not have applied all of them, otherwise
-/// `None`.
+/// The length of the journal, if this is a slave that may not have applied all of it.
 fn unapplied_journal_length(pulls: &Pulls) -> Option<i64> {
     let length = || {
         pulls
@@ -46,9 +45,9 @@ impl PullPlan {
     }
 
     pub(crate) fn may_need_deployed_filter(&self, pulls: &Pulls, read: &PullRead) -> bool {
-        // The order of the two checks below matters, because another pull may apply the journal between them, and so
-        // attach a filter. In the opposite order, this pull would see neither the filter nor unapplied records, and
-        // would send its messages unfiltered.
+        // The order of the two checks matters, because another pull may apply the journal between them, and so attach a
+        // filter. In the opposite order, this pull would see neither the filter nor unapplied records, and would send
+        // its messages unfiltered.
         !read.records.is_empty()
             && (unapplied_journal_length(pulls).is_some()
                 || pulls
@@ -68,8 +67,7 @@ impl PullPlan {
         }
     }
 
-    /// Applies the filter to `read`. While it drops everything, reads and filters further batches, up to
-    /// `MAX_EMPTY_BATCHES` or `SCAN_TIMEOUT`.
+    /// Applies the filter to `read`, and to further batches while it drops everything.
     pub(crate) async fn read_until_kept(
         &mut self,
         pulls: &Arc<Pulls>,
@@ -120,8 +118,8 @@ impl PullPlan {
             max_bytes: max_bytes.saturating_sub(read.result.bytes),
             ..self.clone()
         };
-        // This read fails rather than wait for the disk. The extra messages are optional, so any failure is left to the
-        // next pull. The size is checked because a read returns its first message even if that exceeds the limit.
+        // The extra messages are optional, so this read does not wait for the disk, and a failure is left to the next
+        // pull. The size is checked because a read returns its first message even if it exceeds the limit.
         if let Ok(more) = extra_plan.read(pulls, Blocking::Refused)
             && (1..=extra_plan.max_bytes).contains(&more.result.bytes)
         {
@@ -131,8 +129,8 @@ impl PullPlan {
         }
     }
 
-    /// Removes the messages that the filter drops. The verdicts may cover only the first messages; the rest are removed
-    /// too, and the next pull starts with them.
+    /// Removes the messages that the filter drops. If the verdicts cover only the first messages, the rest are left to
+    /// the next pull.
     async fn apply_filter(
         &self,
         pulls: &Arc<Pulls>,

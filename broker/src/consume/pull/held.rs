@@ -1,5 +1,4 @@
-//! The table of long polls. The caller reports arrivals and the current time, and gets back the polls that are ready to
-//! be answered.
+//! The table of long polls.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -58,7 +57,7 @@ pub struct HeldPulls {
     count: AtomicUsize,
 }
 
-/// A new message, in a queue that has long polls with SQL selectors.
+/// A new message in a queue that has long polls with SQL selectors.
 pub(crate) struct SqlArrival {
     pub(crate) topic: Arc<str>,
     pub(crate) queue_id: i32,
@@ -101,8 +100,8 @@ impl HeldPulls {
         queues.entry(poll.plan.queue_id).or_default().push(poll);
     }
 
-    /// Called for a new message. Moves the polls whose tag filter may match it to `ready`. Returns whether the queue
-    /// also has polls with SQL selectors. Those need the message's properties, and are left to `take_sql_matches`.
+    /// Moves the polls whose tag filter may match a new message to `ready`. Returns whether the queue also has polls
+    /// with SQL selectors, which need the message's properties and are left to `take_sql_matches`.
     pub(crate) fn take_tag_matches(
         &self,
         topic: &str,
@@ -122,7 +121,7 @@ impl HeldPulls {
         has_selectors
     }
 
-    /// Moves the polls whose SQL selector matches the message to `ready`. Each distinct selector is evaluated once.
+    /// Each distinct selector is evaluated only once.
     pub(crate) fn take_sql_matches(&self, arrival: &SqlArrival, ready: &mut Vec<LongPoll>) {
         let properties = minimq_protocol::properties::Properties::from_bytes(&arrival.properties);
         let mut results: BTreeMap<*const Selector, bool> = BTreeMap::new();
@@ -153,8 +152,6 @@ impl HeldPulls {
         }
     }
 
-    /// Removes the polls that have timed out or lost their connection, and those whose offset can advance past filtered
-    /// messages.
     pub(super) fn take_due(
         &self,
         now: Instant,

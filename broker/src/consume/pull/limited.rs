@@ -31,7 +31,7 @@ use super::read::PullRead;
 /// once.
 const MIN_QUOTA_WAIT: Duration = Duration::from_secs(1);
 
-/// A response header with an extra field, which tells the client that its quota is exhausted.
+/// A response header that also tells the client that its quota is exhausted.
 struct ThrottledResponse(PullMessageResponse);
 
 impl<'a> Header<'a> for ThrottledResponse {
@@ -75,7 +75,6 @@ impl PullPlan {
         Ok(())
     }
 
-    /// Answers a pull that has read more messages (`found`) than its quota allows now.
     pub(super) async fn respond_within_quota(
         mut self,
         pulls: Arc<Pulls>,

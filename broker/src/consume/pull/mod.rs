@@ -62,7 +62,6 @@ pub(crate) struct Pulls {
     pub(crate) old_reads: Arc<OldReads>,
     pub(crate) stopping: CancellationToken,
     pub(crate) tasks: TaskTracker,
-    /// On a slave: the length of the journal when a pull last applied its records to the tables. If the length has
-    /// changed, a pull applies the new records before it filters messages.
+    /// On a slave: the length of the journal when a pull last applied it to the tables.
     pub(crate) journal_applied: AtomicI64,
 }

@@ -24,7 +24,7 @@ use super::plan::PullPlan;
 const CPU_SHARE_DIVISOR: u32 = 6;
 /// Throttling ends when no message has arrived for this long.
 const QUIET_MS: i64 = 100;
-/// A timer fires up to this much late. The next delay is shortened by that lateness.
+/// How late a timer may fire.
 const TIMER_SLACK: Duration = Duration::from_millis(1);
 /// Caps the delay, since a read that the OS has preempted appears to take very long.
 const MAX_DELAY: Duration = Duration::from_millis(10);
@@ -35,7 +35,7 @@ const MAX_CREDIT_BYTES: i64 = 4 << 20;
 /// that time.
 const ARCHIVED_BYTE_NS: u64 = 5;
 
-/// The shared budget. Pulls acquire the lock in arrival order.
+/// Pulls acquire the lock in arrival order.
 pub(crate) type OldReads = Mutex<Budget>;
 
 /// The state of the throttle.
@@ -63,8 +63,8 @@ impl Budget {
             self.credit -= bytes as i64;
             return;
         }
-        // A timer that fires late would add to every delay. So the delay counts from the time for which this read was
-        // scheduled. If the read began more than `TIMER_SLACK` late, only that much is made up for.
+        // The delay counts from the time for which this read was scheduled, because a late timer would otherwise
+        // lengthen every delay. At most `TIMER_SLACK` of lateness is made up for.
         let from = self.next_read_at.map_or(started, |next_read_at| {
             next_read_at.max(started - TIMER_SLACK)
         });

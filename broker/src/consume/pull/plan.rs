@@ -1,5 +1,4 @@
-//! `PullPlan`: a validated pull request, with everything needed to read its messages. A long poll keeps its plan while
-//! it waits.
+//! A validated pull request. A long poll keeps its plan while it waits.
 
 use std::sync::Arc;
 
@@ -26,7 +25,7 @@ pub(crate) struct PullPlan {
     pub(crate) rights: Rights,
     /// If a filter server pulls: the account of the consumer that it serves.
     pub(crate) on_behalf_of_account: Option<Arc<str>>,
-    /// Until when the consumer is willing to wait for messages.
+    /// The time until which the consumer is willing to wait for messages.
     pub(crate) waits_until: Option<Instant>,
     /// The quota reserved for this pull, once it has found messages.
     pub(crate) grant: Option<Arc<Grant>>,
@@ -50,8 +49,8 @@ impl PullPlan {
         AccessLevel::Consume.on_both(&self.group, &self.topic)
     }
 
-    /// The status names are RocketMQ's: `OffsetOverflowOne` means that the offset is exactly at the end of the queue,
-    /// and `OffsetOverflowBadly` that it is beyond.
+    /// `OffsetOverflowOne` means that the offset is exactly at the end of the queue, and `OffsetOverflowBadly` that it
+    /// is beyond. The names are RocketMQ's.
     pub(crate) fn response_code(&self, status: GetStatus) -> i32 {
         match status {
             GetStatus::Found => response::SUCCESS,

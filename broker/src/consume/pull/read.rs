@@ -1,10 +1,9 @@
 //! Reads the messages for a pull and sends the response. The steps are:
 //!
-//! 1. `read` tries without blocking. It also corrects an offset beyond the queue's end.
-//! 2. If that read would block, `respond_or_read_from_disk` repeats it on another thread, or from the archive if its
-//!    messages have left the commit log.
+//! 1. `read` tries without blocking.
+//! 2. If it would block, `respond_or_read_from_disk` repeats it on another thread, or from the archive.
 //! 3. `respond` waits for the quota or a filter server, if necessary.
-//! 4. `respond_if_allowed` checks the access rights again, and sends the response that `prepare_response` builds.
+//! 4. `respond_if_allowed` checks the access rights again, and sends the response.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -130,8 +129,8 @@ impl PullPlan {
     /// The offset at which a consumer resumes after asking for one beyond the end of its queue, chosen so that its
     /// group skips no message.
     fn corrected_offset(&self, pulls: &Pulls, result: &GetResult) -> QueueOffset {
-        // If the topic is known to have been recreated, a consumer goes to the queue's start, because its offset may
-        // belong to the old topic. Admin tools are exempt: they ask beyond the end just to find the end.
+        // If the topic was recreated, the offset may belong to the old topic, so a consumer goes to the queue's start.
+        // Admin tools are exempt: they ask beyond the end just to find the end.
         let is_consumer = *self.group != *name::TOOLS_CONSUMER_GROUP;
         if is_consumer && self.history.is_recreated_since(History::default()) {
             return result.min_offset;
@@ -171,7 +170,7 @@ impl PullPlan {
     pub(super) fn record_progress(&self, pulls: &Pulls, read: &PullRead) {
         let (progress, next) = (&self.stats.pulled, read.result.next_begin_offset.get());
         progress.record_read(self.offset..next);
-        // Every offset that was read yielded a message, so nothing was filtered out.
+        // Nothing was filtered out.
         if next.saturating_sub(self.offset) <= read.result.count as i64 {
             return;
         }
@@ -256,7 +255,6 @@ impl PullPlan {
         (code, header)
     }
 
-    /// Stores an event for operators in the topic `OFFSET_MOVED_EVENT`.
     fn publish_offset_moved(&self, pulls: &Arc<Pulls>, offset_new: i64) {
         if pulls.config.get().is_slave() {
             return;
@@ -296,7 +294,6 @@ impl PullPlan {
         }
     }
 
-    /// Answers after a non-blocking read. If that read would have needed the disk, another thread repeats it.
     pub(crate) fn respond_or_read_from_disk(
         self,
         pulls: &Arc<Pulls>,
@@ -348,8 +345,6 @@ impl PullPlan {
         Ok(read)
     }
 
-    /// Answers the pull. If it is over its quota or needs a deployed filter, a new task does the waiting and then
-    /// answers.
     pub(crate) fn respond(mut self, pulls: &Arc<Pulls>, responder: Responder, read: PullRead) {
         if !self.claim_quota(pulls, &read) {
             spawn(self.respond_within_quota(pulls.clone(), responder.held(), read.result));
@@ -360,8 +355,7 @@ impl PullPlan {
         }
     }
 
-    /// Checks the rights again before it answers, because one may have been revoked while the pull waited for messages,
-    /// the disk or a filter server.
+    /// A right may have been revoked while the pull waited for messages, the disk or a filter server.
     pub(super) fn respond_if_allowed(
         &self,
         pulls: &Arc<Pulls>,

@@ -23,7 +23,6 @@ use super::held::LongPoll;
 const TIMEOUT_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 impl Pulls {
-    /// Holds a long poll. Answers it at once instead if a message has arrived since it last read the queue.
     pub(crate) fn hold(self: &Arc<Self>, poll: LongPoll, config: &BrokerConfig) {
         if self.stopping.is_cancelled() {
             return self.resume_poll(poll);
@@ -53,11 +52,9 @@ impl Pulls {
         }
     }
 
-    /// The end of a queue, for deciding which polls to wake.
+    /// The end of a queue, or 0 while the store hides messages, for example until the slaves have them.
     ///
-    /// The queues can contain messages that consumers may not read yet, for example until the slaves have them. While
-    /// the store hides such messages, the real end would wake polls in vain, so this returns 0, which wakes none. A
-    /// periodic task calls `resume_all_polls` once the messages are readable.
+    /// The real end would wake polls in vain. A periodic task calls `resume_all_polls` once the messages are readable.
     fn queue_end_for_wakeup(&self, topic: &str, queue_id: i32) -> i64 {
         if self.store.hides_messages() {
             0
@@ -100,15 +97,13 @@ impl Pulls {
         }
     }
 
-    /// Answers all long polls at once: because the broker stops, or because hidden messages may be read now.
     pub(crate) fn resume_all_polls(self: &Arc<Self>) {
         for poll in self.held.take_where(|_| true) {
             self.resume_poll(poll);
         }
     }
 
-    /// Refuses the long polls whose client has lost its rights. The refusal comes from the checks that `resume_poll`
-    /// runs.
+    /// The refusal comes from the checks that `resume_poll` runs.
     pub(crate) fn refuse_unauthorized_polls(self: &Arc<Self>) {
         let lacks_right = |poll: &LongPoll| !poll.plan.rights.allows(poll.plan.needed_rights());
         for poll in self.held.take_where(lacks_right) {
@@ -133,8 +128,8 @@ impl Pulls {
         }
     }
 
-    /// Answers the long polls of a deleted topic. If the topic is recreated, its first messages lie below the polls'
-    /// offsets and would not wake them.
+    /// Answers the long polls of a deleted topic. If the topic were recreated, its first messages would lie below the
+    /// polls' offsets, and would not wake them.
     pub(crate) fn resume_polls_of_topic(self: &Arc<Self>, topic: &str) {
         let pulls = self.clone();
         let taken = self.held.take_where(|poll| *poll.plan.topic == *topic);

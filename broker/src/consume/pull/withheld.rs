@@ -1,5 +1,4 @@
-//! Answers a pull with no messages. The answer tells the consumer to pull from the master next, and at which offset. It
-//! has two uses:
+//! Answers a pull without messages, and tells the consumer to pull from the master next. This has two uses:
 //!
 //! - A slave whose queues are outdated sends the consumer away, with its offset unchanged.
 //! - A master moves the consumer to the target of a seek.
@@ -16,11 +15,11 @@ use minimq_store::GetStatus;
 use super::plan::PullPlan;
 use super::{Pulls, status_name};
 
-/// The delay before the empty response. A consumer with a stale route may take this broker for the master and pull from
-/// it again at once, which without a delay would be a busy loop.
+/// A consumer with a stale route may take this broker for the master, and pull from it again at once. Without a delay,
+/// that would be a busy loop.
 const RESPONSE_DELAY: Duration = Duration::from_millis(50);
-/// The delay before an answer with a seek's target. A push consumer also gets a separate notice of the seek, which
-/// should arrive first. Otherwise the consumer would move to the target twice, and get the messages there twice.
+/// The delay before an answer with a seek's target. A push consumer also gets a separate notification of the seek,
+/// which should arrive first. Otherwise the consumer would move to the target twice, and get the messages there twice.
 const SEEK_DELAY: Duration = Duration::from_secs(1);
 
 impl PullPlan {

@@ -9,7 +9,7 @@ use crate::archive_reads::ARCHIVE_READ_TIMEOUT;
 
 use super::queue_ref::QueueRef;
 
-/// The reads of one worker that wait for the archive. A read is identified by `(queue, queue offset)`.
+/// The waiting reads of one worker, each identified by `(queue, queue offset)`.
 #[derive(Default)]
 pub(super) struct ArchiveLoads {
     /// When each read was first and last attempted.
@@ -23,7 +23,6 @@ impl ArchiveLoads {
     pub(super) fn record_attempt(&mut self, read: (QueueRef, i64)) -> bool {
         let now = Instant::now();
         let (first_attempt, last_attempt) = self.attempts.entry(read).or_insert((now, now));
-        // A read that was not attempted for a whole timeout starts afresh.
         if now - *last_attempt >= ARCHIVE_READ_TIMEOUT {
             *first_attempt = now;
         }
@@ -35,8 +34,7 @@ impl ArchiveLoads {
         may_wait
     }
 
-    /// Returns the read whose load the worker should await next. Also forgets the reads that were not attempted for a
-    /// whole timeout.
+    /// Also forgets the reads that were not attempted for a whole timeout.
     pub(super) fn take_next_to_await(&mut self) -> Option<(QueueRef, i64)> {
         self.attempts
             .retain(|_, (_, last_attempt)| last_attempt.elapsed() < ARCHIVE_READ_TIMEOUT);

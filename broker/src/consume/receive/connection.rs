@@ -12,7 +12,7 @@ use super::sdk_clients::SdkClient;
 pub(crate) enum Consumer {
     /// A directly connected client, which counts as gone when its connection closes.
     Connected(Connection),
-    /// A gRPC client, whose requests a proxy forwards.
+    /// A gRPC client.
     BehindProxy(Arc<SdkClient>),
 }
 
@@ -24,8 +24,7 @@ impl Consumer {
         }
     }
 
-    /// The id that marks this consumer as the holder of in-flight messages: odd for a connection, even for a proxy's
-    /// client. It is never 0, which means no holder.
+    /// Odd for a connection, and even for a proxy's client. Never 0, which means no holder.
     pub(super) fn holder_id(&self) -> u32 {
         let (id, parity_offset) = match self {
             Self::Connected(connection) => (connection.id(), 1),
@@ -47,7 +46,7 @@ impl Consumer {
 
 pub(super) struct Holder {
     pub(super) consumer: Consumer,
-    /// The consumer's access rights, kept so that their revocation can be detected.
+    /// Kept so that a revocation can be detected.
     pub(super) rights: Rights,
     pub(super) activity_counter: Option<u64>,
     pub(super) last_active_ms: i64,

@@ -24,8 +24,8 @@ impl GroupWorker {
             .tables()
             .in_flight
             .with_topic(group, topic, |state| {
-                // `consumer_offset` is the first unacknowledged offset. It equals the committed offset, unless
-                // something else, such as a pull or a reset, has moved the committed offset.
+                // `consumer_offset` is the first unacknowledged offset. It differs from the committed offset only if
+                // something else, such as a pull or a reset, has moved the group.
                 let needs_init = |offsets: &QueueOffsets, id: &i32| {
                     state
                         .queues
@@ -124,8 +124,8 @@ impl GroupWorker {
         self.service.positions.first_offset(topic, id)..reader.max_offset(topic, id).get()
     }
 
-    /// The replacement for an offset beyond the end of a queue, or `None` if the offset is valid. Such an offset does
-    /// not tell which messages the group has consumed, so the replacement is the queue's first offset.
+    /// Returns the queue's first offset if `offset` is beyond the queue's end, because such an offset does not tell
+    /// which messages the group has consumed. Returns `None` if `offset` is valid.
     fn corrected_offset(&self, id: QueueRef, offset: i64) -> Option<i64> {
         let store = &self.service.store;
         let (topic, queue) = self.topic_and_queue_id(id);
@@ -152,8 +152,7 @@ impl GroupWorker {
         Some(first)
     }
 
-    /// If the cursor is beyond the queue's end, moves it back to the first message. The queue's pending messages are
-    /// then forgotten, since they no longer exist.
+    /// Moves the cursor back to the first message, and forgets the queue's pending messages, which no longer exist.
     pub(super) fn reset_cursor_if_beyond_end(&self, id: QueueRef) -> Result<(), Refusal> {
         let cursor = self.with_queue(id, InFlightQueue::cursor);
         let Some(first) = cursor.and_then(|cursor| self.corrected_offset(id, cursor)) else {

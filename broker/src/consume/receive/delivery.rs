@@ -1,5 +1,4 @@
-//! The last phase of a receive: marks the messages that a search has selected as pending, and builds the response. All
-//! steps of a delivery go into one write, which is made only if the state that the search saw is unchanged.
+//! The last phase of a receive: marks the selected messages as pending in one write, and builds the response.
 
 use std::sync::LazyLock;
 
@@ -26,7 +25,7 @@ pub(super) struct SelectedMessage {
     pub(super) message: MessageView,
     /// The number of earlier, failed deliveries.
     pub(super) failures: u32,
-    /// The hash of the message group for ordered delivery, or 0 if the delivery is unordered.
+    /// The hash of the message group, or 0 if the delivery is unordered.
     pub(super) order_key: u32,
 }
 
@@ -58,8 +57,8 @@ pub(super) struct Delivery {
 }
 
 impl GroupWorker {
-    /// Writes a delivery and returns its batch. Returns `None` if acknowledgements, resets or other workers have
-    /// changed the queues or used up the in-flight limit during the search.
+    /// Returns `None` if acknowledgements, resets or other workers have changed the queues or used up the in-flight
+    /// limit during the search.
     pub(super) fn deliver(
         &mut self,
         delivery: Delivery,
@@ -111,8 +110,8 @@ impl GroupWorker {
         if steps.is_empty() {
             return Ok(Some(batch));
         }
-        // A crash may persist only the first steps. If the cursor had then passed a message that is not yet pending,
-        // the message would be lost. So the steps that add pending messages come first.
+        // A crash may persist only the first steps. If they moved the cursor past a message that is not pending yet,
+        // the message would be lost.
         steps.sort_add_pending_first();
         // Rights may have been revoked while the search waited for a filter server.
         request.rights.require(self.needed_rights())?;
@@ -162,8 +161,6 @@ impl GroupWorker {
     }
 }
 
-/// Rewrites a record for the consumer: sets the given topic and queue id and the number of failed deliveries, and
-/// removes any stale receipt handle.
 fn as_delivered((topic, queue_id): (&str, i32), message: MessageView, failures: u32) -> Bytes {
     let reconsume_times = failures as i32;
     let stored = message.properties();

@@ -1,5 +1,5 @@
-//! A map from group and topic to their worker's mailbox. It is indexed both ways, so that the workers of one group or
-//! one topic are found without scanning the others.
+//! Maps a group and a topic to their worker's mailbox. It is indexed both ways, so that the workers of one group or one
+//! topic are found without a scan.
 
 use std::sync::Arc;
 
@@ -7,7 +7,6 @@ use minimq_protocol::name;
 
 use crate::base::HashMap;
 
-/// A two-level map: topic → group → entry in `by_topic`, and group → topic → entry in `by_group`.
 type Index<T> = HashMap<Arc<str>, HashMap<Arc<str>, Arc<T>>>;
 
 #[derive(Default)]
@@ -68,7 +67,7 @@ impl<T> Directory<T> {
     /// Visits the entries whose workers can deliver a message stored in `topic`.
     ///
     /// A group's retry topic holds the failed messages of all its topics, and each is redelivered by the worker of its
-    /// `original_topic`. If that topic is unknown, all workers of the group are visited.
+    /// `original_topic`. If that is `None`, all workers of the group are visited.
     pub(super) fn for_each_affected(
         &self,
         topic: &str,

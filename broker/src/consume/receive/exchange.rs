@@ -15,15 +15,14 @@ pub(crate) struct ReceiveRequest {
     pub(crate) rights: Rights,
     /// The queue to read, or `None` for all queues.
     pub(crate) queue_id: Option<i32>,
-    /// Maximum number of messages. With 0, nothing is delivered: the request only stores the initial offsets of a new
-    /// consumer group.
+    /// The maximum number of messages. With 0, the request only stores the initial offsets of a new group.
     pub(crate) count: usize,
     pub(crate) invisible_ms: i64,
     pub(crate) start: Start,
     pub(crate) filter: Arc<PullFilter>,
-    /// Whether messages with the same message group must be delivered in order.
+    /// Whether the messages of a message group must be delivered in order.
     pub(crate) in_order: bool,
-    /// Whether the broker extends the invisible time while the consumer is alive.
+    /// Whether the broker renews the invisible time while the consumer is alive.
     pub(crate) auto_renew: bool,
     /// Overrides the group's retry limit.
     pub(crate) max_retries: Option<i32>,

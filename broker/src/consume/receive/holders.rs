@@ -1,5 +1,4 @@
-//! Tracks the holders, the consumers whose messages the broker keeps invisible by renewals. When one leaves or dies,
-//! its messages are released for redelivery.
+//! Releases a holder's messages for redelivery when it leaves or dies.
 
 use minimq_common::acl::internal::Rights;
 
@@ -11,7 +10,6 @@ use super::worker_state::GroupWorker;
 
 /// A consumer that sends nothing for this long is considered dead.
 const LIVENESS_TIMEOUT_MS: i64 = 60_000;
-/// Released messages are redelivered after this delay.
 const REDELIVERY_DELAY_MS: i64 = 1_000;
 
 #[derive(Clone, Copy)]
@@ -77,15 +75,15 @@ impl GroupWorker {
         });
     }
 
-    /// Writes the steps that `plan` produces to the journal, ignoring errors. A group has one worker per topic, and all
-    /// share its retry topic. If another worker has changed the retry topic's state meanwhile, `plan` is called again.
+    /// Writes the steps that `plan` produces, ignoring errors. Calls `plan` again if the in-flight state has changed
+    /// meanwhile, which can happen because all workers of a group share its retry topic.
     pub(super) fn plan_and_write(&self, plan: impl Fn(&mut PlannedSteps)) {
         loop {
             let version = self.in_flight_versions();
             let mut steps = PlannedSteps::default();
             plan(&mut steps);
             let written = self.write(steps, || self.in_flight_versions() == version);
-            // `Ok(None)` means that nothing was written. With an unchanged version the cause is a deleted topic, and
+            // `Ok(None)` means that nothing was written. If the version is unchanged, the topic was deleted, and
             // planning again would not help.
             if !matches!(written, Ok(None)) || self.in_flight_versions() == version {
                 return;
