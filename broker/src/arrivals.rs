@@ -1,5 +1,5 @@
-//! When the store dispatches new messages, wakes whatever waits for them: long polls, waiting receive requests, and the
-//! thread that delivers delayed messages.
+//! Wakes long polls, waiting receives and the thread that delivers delayed messages, when the store dispatches new
+//! messages.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
@@ -14,7 +14,7 @@ use crate::consume::pull::{LongPoll, SqlArrival};
 use crate::consume::receive::original_topic_of_retry;
 use crate::services::Broker;
 
-/// The wake-ups collected during one batch of dispatched messages. They are performed at the end of the batch.
+/// The wake-ups that are collected during a batch of dispatched messages, and performed at its end.
 #[derive(Default)]
 struct Wakeups {
     pulls: Vec<LongPoll>,
@@ -25,8 +25,6 @@ struct Wakeups {
     retries: BTreeSet<(Box<str>, Box<str>)>,
 }
 
-/// The store calls this listener for every message that becomes readable. It answers the pulls that wait for the
-/// message.
 pub(crate) struct ArrivalListener {
     broker: Weak<Broker>,
     runtime: Handle,
@@ -86,7 +84,7 @@ impl DispatchListener for ArrivalListener {
                 wakeups.receive_topics.insert(message.topic.into());
             }
         }
-        // Collect the long polls whose tags match. SQL filters are evaluated later, off the dispatching thread.
+        // SQL filters are evaluated later, off the dispatching thread.
         if broker.held.is_empty() {
             return;
         }

@@ -1,5 +1,5 @@
-//! Dependency wiring: constructs the broker's services from the lowest layer up, and passes each the services that it
-//! uses. It opens no socket and starts no task.
+//! Builds the broker's services from the lowest layer up, and passes each its dependencies. It opens no socket and
+//! starts no task.
 
 use std::sync::Arc;
 
@@ -59,8 +59,7 @@ pub(crate) struct Parts {
     pub(crate) archive_storage: Option<Storage>,
 }
 
-/// Replacements for the broker's interfaces to other processes, for tests. `None` selects the real network
-/// implementation.
+/// Test replacements for the broker's interfaces to other processes. `None` selects the network implementation.
 #[derive(Default)]
 pub(crate) struct RemoteOverrides {
     pub(crate) peers: Option<Arc<dyn Peers>>,

@@ -22,11 +22,10 @@ use super::{Archiver, HOUR_MS, SHORT_TIMEOUT, write_edits};
 /// Objects are written in parts of this size, each of which must complete within `PART_TIMEOUT`.
 const PART_LEN: usize = 8 << 20;
 const PART_TIMEOUT: Duration = Duration::from_secs(60);
-/// While producers send, an upload that is not urgent waits for the last segment's build time multiplied by this
-/// factor.
+/// While producers send, an upload that is not urgent waits this many times as long as the last segment took to build.
 const THROTTLE_FACTOR: u32 = 15;
-/// A backlog is due at the latest after half of the log's retention time. That half counts as at least this long, so
-/// that messages are still batched with `fileReservedTime=0`.
+/// A backlog is due after half of the log's retention time at the latest. This minimum keeps messages batched with
+/// `fileReservedTime=0`.
 const MIN_HALF_RETENTION_MS: i64 = 1_000;
 
 #[derive(Default)]
@@ -34,8 +33,8 @@ pub(super) struct Uploads {
     throttled_until: Option<Instant>,
     /// The topics whose last upload has failed.
     failing: BTreeMap<String, Backoff>,
-    /// Topic and segment of the last upload, if it was not listed. Its object has to be deleted: it may exist even if
-    /// the storage reported a failure.
+    /// The topic and segment of the last upload, if it was not listed. Its object must be deleted, because it may exist
+    /// even if the storage reported a failure.
     unlisted: Option<(String, Segment)>,
 }
 
@@ -54,8 +53,7 @@ impl Archiver {
         self.retain_job_errors(Job::Upload, |topic| backlogs.contains_key(topic));
         due.retain(|(topic, _)| uploads.failing.get(*topic).is_none_or(Backoff::has_elapsed));
         for (topic, backlog) in due {
-            // Skip a backlog that is stale, because it was measured before the topic's last upload, or that is no
-            // longer due.
+            // A backlog is stale if it was measured before the topic's last upload.
             if backlog.from != self.unarchived_from(topic) || !self.is_due(backlog, uploads) {
                 continue;
             }
@@ -153,14 +151,14 @@ impl Archiver {
         self.with_timeout(PART_TIMEOUT, upload.finish()).await
     }
 
-    /// Adds an uploaded segment to the journal's list. The segment was built and uploaded without the journal's lock,
-    /// so it may no longer fit. Returns `false`, and lists nothing, if the topic's archived end has moved meanwhile, or
-    /// the topic may have been deleted.
+    /// Lists an uploaded segment in the journal. The segment was built and uploaded without the journal's lock. So this
+    /// returns `false`, and lists nothing, if meanwhile the topic's archived end has moved or the topic may have been
+    /// deleted.
     fn commit_segment(&self, topic: &str, built: BuiltSegment) -> Result<bool, Refusal> {
         let mut writer = self.log.writer()?;
         let start = PhysicalOffset(built.log_range.start);
-        // The topic may have been deleted during the upload. The store remembers a deletion only while it has that part
-        // of the log. So if the segment's range has left the log, a deletion cannot be ruled out.
+        // The store remembers a deletion only while it has that part of the log. So a deletion cannot be ruled out once
+        // the segment's start has left the log.
         let may_be_deleted =
             self.store.is_deleted(topic, start) || start < self.store.log().min_offset();
         let edits = self.archived.with_entry(topic, |entry| {
@@ -217,8 +215,7 @@ impl Archiver {
         })
     }
 
-    /// Deletes the object of an upload that never made it into the segment list. If that fails, the object stays as an
-    /// orphan.
+    /// If the deletion fails, the object stays as an orphan.
     async fn delete_unlisted(&self, uploads: &mut Uploads) {
         if let Some((topic, segment)) = uploads.unlisted.take()
             && let Some(storage) = &self.storage

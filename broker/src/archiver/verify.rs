@@ -50,10 +50,8 @@ impl Archiver {
             let (verified, unverified) = live.split_at(
                 live.partition_point(|segment| (topic.as_str(), segment.from) < position),
             );
-            // For each queue, `covered` ends at the queue offset at which the next segment should start. If it ends at
-            // 100 and that segment starts at 120, then 100..120 is a hole, unless it is recorded as lost. `covered`
-            // begins at each queue's first archived offset. On a later page, it begins after the last segment verified
-            // so far.
+            // For each queue, `covered` ends at the offset at which the next segment should start. Initially that is
+            // the queue's first archived offset or, on a later page, the end of the last verified segment.
             let mut covered = self.archive_starts(&topic);
             if let Some(last) = verified.last() {
                 advance_past(
@@ -126,9 +124,8 @@ impl Archiver {
         Ok(queues)
     }
 
-    /// Returns the first hole between the queue offsets `earlier` and `later`, as a fault. `check_and_record_hole`
-    /// decides whether a gap is a hole, and remembers it for `damage_problem`. Read errors are ignored, because
-    /// `verify_segment` reports unreadable segments.
+    /// Returns the first hole between the queue offsets `earlier` and `later`, as a fault, and records it for
+    /// `damage_problem`. Read errors are ignored, because `verify_segment` reports unreadable segments.
     async fn first_hole(
         &self,
         topic: &str,
@@ -173,7 +170,7 @@ impl Archiver {
     }
 
     /// Confirms that this broker is still master, and so has the current segment list. Commands that change the archive
-    /// need this, such as the removal of orphans.
+    /// need this.
     ///
     /// It replicates a metadata record that changes nothing. If the broker was replaced without knowing it, its slaves
     /// do not acknowledge the record.

@@ -25,7 +25,7 @@ pub(crate) async fn in_thread<T: Send + 'static>(
     tokio::task::spawn_blocking(work).await
 }
 
-/// As [`in_thread`], but on a thread that ends with the work. This is for repeated work with large buffers. The
+/// Like [`in_thread`], but on a thread that ends with the work. Use it for repeated work with large buffers. The
 /// allocator keeps freed buffers for as long as their thread lives, so each thread of the pool would keep some.
 pub(crate) async fn in_new_thread<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
@@ -34,7 +34,7 @@ pub(crate) async fn in_new_thread<T: Send + 'static>(
     if super::time::SIMULATED.get().is_some() {
         return Ok(work());
     }
-    // The pool's thread only waits, so that the runtime's shutdown still waits for the work.
+    // A thread of the pool joins the new thread, so that the runtime's shutdown waits for the work.
     in_thread(|| {
         let result = std::thread::spawn(work).join();
         result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))

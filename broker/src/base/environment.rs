@@ -1,5 +1,4 @@
-//! The clock, disk and timeouts that are injected into a broker. Tests replace them to control time, inject disk faults
-//! or shorten waits.
+//! What tests inject into a broker to control time, cause disk faults or shorten waits.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,8 +44,8 @@ pub struct Timings {
     pub(crate) master_wait: Duration,
 }
 
-/// Default of `Timings::lease`. A master may ask its slaves for [`SHORT_LEASE`] instead. Master and slave must agree:
-/// if the master assumed a longer lease than the slave, both could be master at once.
+/// The default of `Timings::lease`. A master may ask its slaves for [`SHORT_LEASE`] instead. A master must never assume
+/// a longer lease than its slave does, or both could be master at once.
 pub(crate) const LEASE: Duration = Duration::from_secs(6);
 
 pub(crate) const SHORT_LEASE: Duration = Duration::from_secs(1);
@@ -54,8 +53,7 @@ pub(crate) const SHORT_LEASE: Duration = Duration::from_secs(1);
 /// Kept below the 3 s send timeout of RocketMQ's producers.
 const DEFAULT_MASTER_WAIT: Duration = Duration::from_millis(2_500);
 
-/// Reads a duration in ms from an environment variable, with which tests tune broker processes. Always `None` in a
-/// release build.
+/// Reads a duration in ms from an environment variable that tests set. Always `None` in a release build.
 fn test_override(variable: &str, description: &str) -> Option<Duration> {
     let text = std::env::var(variable)
         .ok()

@@ -3,8 +3,8 @@
 #[cfg(not(test))]
 pub(crate) use std::collections::HashMap;
 
-/// A map with a reproducible iteration order. The deterministic simulation test needs identical runs for the same seed,
-/// and the iteration order determines the bytes written when the broker serializes its tables.
+/// A map with a reproducible iteration order. That order determines the bytes of a serialized table, and the simulation
+/// needs identical runs for the same seed.
 #[cfg(test)]
 pub(crate) type HashMap<K, V> =
     std::collections::HashMap<K, V, std::hash::BuildHasherDefault<std::hash::DefaultHasher>>;

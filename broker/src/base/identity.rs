@@ -1,5 +1,4 @@
-//! The names and addresses by which clients, slaves and name servers know this broker, and helpers that derive
-//! addresses from the configuration.
+//! The names and addresses by which clients, slaves and name servers know this broker.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -54,7 +53,6 @@ impl Identity {
     }
 }
 
-/// Puts an IPv6 address in brackets, for use in `host:port`. Other hosts are unchanged.
 pub(crate) fn bracketed(host: &str) -> String {
     if host.contains(':') {
         format!("[{host}]")

@@ -1,9 +1,9 @@
 //! Wrappers for `Mutex` and `RwLock` that prevent deadlocks by a fixed lock order. Debug builds assert the order.
 //!
 //! A thread that holds a lock may only wait for a lock of a higher [`rank`]. Most locks have the default rank `LEAF`,
-//! above which there is only `QUEUE_START`. The store's own locks, for appending and for dispatching messages to
-//! consume queues, are not checked. They rank between [`rank::SLAVES`] and [`rank::ARRIVALS`], since an append may
-//! dispatch its message and wake consumers on the caller's thread.
+//! above which there is only `QUEUE_START`. The store's append and dispatch locks are not checked. They rank between
+//! [`rank::SLAVES`] and [`rank::ARRIVALS`], because an append may dispatch its message and wake consumers on the
+//! caller's thread.
 //!
 //! No ranked lock is held across an `await`; the guards are not `Send`. The following async locks are held across an
 //! `await`, and so must be taken before any ranked lock:
@@ -38,7 +38,7 @@ pub(crate) mod rank {
     pub(crate) const SLAVES: u8 = 6;
     /// The consumers to wake for the current batch of dispatched messages.
     pub(crate) const ARRIVALS: u8 = 7;
-    /// The lock of a table, if its holder may go on to take a `LEAF` lock, for example on an entry or on another table.
+    /// The lock of a table whose holder may also take a `LEAF` lock, for example on an entry or on another table.
     pub(crate) const TABLE: u8 = 8;
     pub(crate) const LEAF: u8 = 9;
     /// The tables with the start offsets of archived queues. They rank last because the store's reader uses them, and

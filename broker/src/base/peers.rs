@@ -1,5 +1,5 @@
-//! The `Peers` trait: the RPCs that this broker makes to name servers and other brokers, with their argument and result
-//! types. `requests/outgoing` implements it over the network, and tests substitute their own.
+//! The RPCs that this broker makes to name servers and other brokers. `requests/outgoing` implements them over the
+//! network, and tests substitute their own.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -70,8 +70,7 @@ pub(crate) struct RegistrationAnswer {
     pub(crate) order_configs: Option<BTreeMap<String, String>>,
 }
 
-/// A metadata table that a slave fetches by RPC. That is needed only if its master does not send the table over the
-/// replication connection.
+/// A table that a slave fetches by RPC if its master does not send it over the replication connection.
 #[derive(Clone, Copy)]
 pub(crate) enum MasterTable {
     Topics,
@@ -116,7 +115,7 @@ pub(crate) struct LogHistory {
 }
 
 pub(crate) trait Peers: Send + Sync {
-    /// Whether a name server knows of a catalog. Any name server can be asked.
+    /// Whether a name server knows of a catalog. Any name server can answer.
     fn has_catalog(&self, server: Target<'_>, cluster: &str) -> Call<bool>;
 
     /// The transport through which the catalog client reaches the name servers.
@@ -215,7 +214,7 @@ pub(crate) fn client_of(config: &BrokerConfig) -> Result<Client, TlsError> {
     })
 }
 
-/// The optional fields of a broker's heartbeat to the electing name servers.
+/// The optional fields of a heartbeat to the name servers that elect masters.
 #[derive(Clone, Copy)]
 pub(crate) struct HeartbeatExtras {
     pub(crate) name_server_count: usize,
@@ -227,7 +226,7 @@ pub(crate) struct HeartbeatExtras {
 
 pub(crate) struct HeartbeatAnswer {
     pub(crate) header: ReportMemberResponse<'static>,
-    /// The members of the set that the name server finds unhealthy. Present only if it is the Raft leader.
+    /// The members of the set that the name server finds unhealthy. Only the Raft leader reports them.
     pub(crate) unhealthy_members: Option<UnhealthyMembers>,
 }
 

@@ -1,5 +1,4 @@
-//! `Refusal`, the error type of request handlers: a response code and a remark for the client, with conversions from
-//! other errors.
+//! `Refusal`, the error type of request handlers.
 
 use std::borrow::Cow;
 use std::fmt::Display;
@@ -25,7 +24,7 @@ pub struct Refusal {
     pub code: i32,
     /// The reason.
     pub remark: Cow<'static, str>,
-    /// A machine-readable cause. Set if the broker's state caused the refusal, and not the request's content.
+    /// A machine-readable cause. Set if the refusal is due to the broker's state rather than the request's content.
     pub kind: Option<RefusalKind>,
 }
 
@@ -44,7 +43,6 @@ impl Refusal {
         Self::new(response::SYSTEM_ERROR, remark)
     }
 
-    /// For a request whose body is not the query that its request code requires.
     pub(crate) fn invalid_query(error: impl Display) -> Self {
         Self::error(format!("the body is not a query: {error}"))
     }
@@ -77,8 +75,8 @@ impl Refusal {
             (AppendError::Refused(why), _) if internal::is_from_fence(store, why) => {
                 RefusalKind::Fenced
             }
-            // `None` means that the gate is open again. A role change must have shut it, since no other cause ends that
-            // quickly.
+            // `None` means that the gate has reopened. A role change must have shut it, because no other cause ends
+            // that quickly.
             (AppendError::Refused(_), Some((Shut::Slave, _)) | None) => RefusalKind::NotMaster,
             (AppendError::Refused(_), Some((Shut::FewCopies, _))) => RefusalKind::TooFewInSync,
             (AppendError::Refused(_), Some((Shut::DiskFull, _))) => RefusalKind::DiskFull,

@@ -15,7 +15,7 @@ pub(crate) struct SavedFile {
     last_written: Mutex<Vec<u8>, { rank::FILE }>,
 }
 
-/// Decodes a saved table, such as the topics or the consumer offsets, from JSON.
+/// Decodes a saved table from JSON.
 ///
 /// The parser limits the number of JSON values (`nodes`) to guard against oversized requests, and a full table can
 /// exceed that limit. Each value takes at least two bytes, so a limit of half the input length admits any table.

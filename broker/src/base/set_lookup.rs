@@ -11,7 +11,6 @@ use minimq_protocol::body::BrokerData;
 use super::{Peers, Target, name_servers_of};
 use crate::config::BrokerConfig;
 
-/// Broker sets by name.
 type Sets = BTreeMap<String, BrokerData>;
 
 #[derive(Clone, Copy)]
@@ -43,8 +42,8 @@ impl SetLookup<'_> {
         sets
     }
 
-    /// Returns the other sets, according to the first name server that lists this broker's own set. A name server that
-    /// does not list it has just started, and its list may be incomplete. `None` if no name server qualifies.
+    /// Returns the other sets, according to the first name server that lists this broker's own set, or `None` if none
+    /// does. A name server without this set has just started, so its list may be incomplete.
     pub(crate) async fn other_sets(&self) -> Option<Sets> {
         let servers = name_servers_of(self.config);
         let mut answers = FuturesUnordered::from_iter(

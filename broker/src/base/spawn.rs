@@ -1,4 +1,4 @@
-//! Helpers for background tasks: spawning, and a sleep that a shutdown interrupts.
+//! Helpers for background tasks.
 
 use std::time::Duration;
 

@@ -31,7 +31,7 @@ pub(super) struct Batch<'a> {
     pub(super) added_topics: usize,
     pub(super) added_groups: usize,
     /// The retention times that this batch shortens. After the batch is written, each reduction is logged, and applied
-    /// to the related retry topics too.
+    /// to the related retry topics.
     pub(super) retention_reductions: Vec<RetentionReduction>,
     /// Whether the batch sets `fileReservedTime`.
     pub(super) sets_log_retention: bool,
@@ -73,7 +73,6 @@ impl Catalog {
     /// Applies the entries in `sync.unapplied`. Fails only on a journal error. An entry that cannot be applied is
     /// reported as pending, and tried again by the next call.
     pub(super) fn apply(&self, sync: &mut SyncState, content: &Content) -> Result<(), Refusal> {
-        // A topic deletion also requires reapplying the entries that refer to the topic.
         self.schedule_reapply_after_deletion(sync, content);
         self.exclude_unjournalled(sync, content);
         let mut route_changes = RouteChanges::None;
@@ -136,9 +135,9 @@ impl Catalog {
                 .filter(|key| content.entries.contains_key(*key) == is_upsert)
                 .cloned()
                 .collect();
-            // Tombstones and broker keys get one batch each. Applying a tombstone checks the topic for new messages,
-            // and the deletion must follow that check at once. A broker key is validated against the keys applied
-            // before it.
+            // Each tombstone and each broker key gets its own batch. Applying a tombstone checks the topic for new
+            // messages, and the deletion must follow that check at once. A broker key is validated against the keys
+            // applied before it.
             let batch_len = if is_stored_when_applied(kind) {
                 1
             } else {
@@ -195,8 +194,7 @@ impl Catalog {
                 _ => {}
             }
         }
-        // Write the batch. Even if that fails, reload the broker keys and clean up after the topics that are gone from
-        // the table.
+        // Even if the write fails, reload the broker keys and clean up after the topics that are gone from the table.
         let written = writer.write(batch.changes);
         self.keys.refresh();
         for topic in deleted
@@ -212,7 +210,6 @@ impl Catalog {
         if batch.sets_log_retention {
             self.log.on_retention_set_by_request();
         }
-        // Failed entries stay in `unapplied`, to be retried.
         for (key, outcome) in outcomes {
             if outcome.is_ok() {
                 sync.unapplied.remove(key);
@@ -225,9 +222,7 @@ impl Catalog {
         Ok(())
     }
 
-    /// Adds an entry's effects, and the matching update of the local copy, to the batch.
-    ///
-    /// The order of the two depends on the entry:
+    /// Adds an entry's effects and its update of the local copy to the batch. Their order depends on the entry:
     ///
     /// - An ordinary setting is stored in the copy first, even if applying it fails. A catalog that is rebuilt from the
     ///   copy then includes pending settings.
@@ -249,8 +244,7 @@ impl Catalog {
             batch.changes.extend(copy_edit);
             return self.apply_entry(kind, name, entry, batch);
         }
-        // A tombstone, a broker key or a removal. If the copy needs no edit, the entry has been applied before, and is
-        // not repeated.
+        // If the copy needs no edit, this tombstone, broker key or removal has been applied before.
         if let Some(copy_edit) = copy_edit {
             self.apply_entry(kind, name, entry, batch)?;
             batch.push(copy_edit);
@@ -258,8 +252,8 @@ impl Catalog {
         Ok(())
     }
 
-    /// Called before an entry changes a table. If the local copy already has this entry, the table should match it
-    /// already. A difference means that the table's file was edited by hand, which is logged as a warning.
+    /// Called before an entry changes a table. Warns if the local copy already has the entry: the table should then
+    /// match it, so its file must have been edited by hand.
     ///
     /// Only the first sync after a start or a change of role warns. `view.verdict` is `None` until that sync ends.
     pub(super) fn warn_if_edited(&self, kind: Kind, name: &str, batch: &Batch<'_>) {

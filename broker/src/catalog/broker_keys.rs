@@ -74,8 +74,7 @@ impl Catalog {
         batch: &mut Batch<'_>,
     ) -> Result<(), Refusal> {
         let entry: Option<BrokerKeyEntry> = entry.map(Entry::decode).transpose()?;
-        // Skip an unchanged value. It arrives here if the catalog was rebuilt: its entries then look new, because they
-        // have new revision numbers.
+        // A rebuilt catalog gives its entries new revisions, so an unchanged value can arrive here.
         if entry == self.local_copy().get(key) {
             return Ok(());
         }
@@ -83,8 +82,7 @@ impl Catalog {
         if let Some(entry) = entry {
             let mut requested = PropertiesFile::default();
             requested.set(key, &entry.value);
-            // Find the topics whose retention the value shortens, and shorten the retention of their archived messages
-            // too.
+            // A value that shortens a topic's retention shortens that of its archived messages too.
             let retention_reductions = self.metadata.reductions_by_settings(&requested);
             for change in self
                 .metadata
