@@ -59,9 +59,9 @@ struct EncodedRegistration {
     bytes: Bytes,
     crc: i32,
     is_compressed: bool,
-    /// Set to the slave's `brokerId` if the body was made on a slave, and so has no topics. The request must carry this
-    /// id even if the broker has become master since, because a master's empty table would remove all the set's routes.
-    /// A new master registers again anyway.
+    /// The slave's `brokerId`, if the body was made on a slave and so has no topics. The request must carry this id
+    /// even if the broker has become master since, because a master's empty table would remove all the set's routes. A
+    /// new master registers again anyway.
     slave_id: Option<i64>,
 }
 
@@ -75,7 +75,6 @@ pub(crate) struct Registrar {
     pub(crate) log: Arc<Log>,
     pub(crate) topics: Arc<TopicTable>,
     pub(crate) filter_servers: Arc<FilterServerRegistry>,
-    /// Numbers the changes that need registering. Its method `changed` requests a full registration.
     pub(crate) registration: Arc<Registration>,
     pub(crate) role: Arc<Role>,
     pub(crate) master: Arc<Master>,
@@ -113,8 +112,7 @@ impl Registrar {
         }
     }
 
-    /// Tries to connect to this broker's advertised address. A failure is only a warning, because the address may be
-    /// reachable only from outside.
+    /// A failure to connect is only a warning, because the address may be reachable only from outside.
     async fn check_advertised_address(&self) {
         let address = &self.identity.address;
         let dialled = tokio::time::timeout(
@@ -138,8 +136,8 @@ impl Registrar {
         let _registering = self.registering.lock().await;
         let mut calls = JoinSet::new();
         self.register_changes(&mut calls).await;
-        // The broker is stopping and will unregister next. A name server may handle one connection's requests out of
-        // order, so a registration still in flight could undo the unregistration. Wait for the answers first.
+        // The broker will unregister next. A name server may handle one connection's requests out of order, so a
+        // registration still in flight could undo the unregistration.
         let answered = async { while calls.join_next().await.is_some() {} };
         let _ = tokio::time::timeout(LAST_ANSWERS_TIMEOUT, answered).await;
         calls.shutdown().await;
@@ -168,8 +166,7 @@ impl Registrar {
             let now = Instant::now();
             let full_body = Arc::new(OnceCell::new());
             for (server, missing_changes) in servers.start_due_calls(recent.total_count, now) {
-                // Send only the changed topics if the server supports that and `recent` still has them all. Otherwise
-                // send the whole table.
+                // With no topics here, the whole table is sent.
                 let topics = missing_changes.and_then(|count| recent.last(count));
                 calls.spawn(self.clone().send_registrations(
                     server,
@@ -202,9 +199,8 @@ impl Registrar {
                 () = self.settings_changed.notified() => servers.set_configured(name_servers_of(&self.config.get())),
                 () = tokio::time::sleep_until(next_period) => {
                     last_period = Instant::now();
-                    // Register in full if that is configured, or if message expiry is suspended because the local clock
-                    // is in doubt. Resuming expiry needs the name server's time, which only a registration's answer
-                    // carries.
+                    // Expiry is suspended while the local clock is in doubt. Resuming it needs the name server's time,
+                    // which only a registration's answer carries.
                     if self.config.get().broker.force_register || self.log.expiry_clock.suspension_reason().is_some() {
                         self.registration.changed();
                     } else {
@@ -314,7 +310,7 @@ impl Registrar {
                 .record_result(server, Some("it does not answer".to_owned()));
             return CallOutcome::NoAnswer;
         };
-        // The name server has refused the single topic, for example after a restart. Its next call carries the whole
+        // A name server may refuse a single topic, for example after a restart. The next call to it carries the whole
         // table.
         if answer.refusal.is_some() && topic.is_some() {
             return CallOutcome::SingleTopicRefused;
@@ -415,8 +411,6 @@ impl Registrar {
         }
     }
 
-    /// Restricts the topics by `brokerPermission`, and further if the broker set is being taken out of service.
-    /// Compresses the body if that is configured or it is too long.
     fn encode(&self, mut topics: FullTopicTable) -> EncodedRegistration {
         let config = self.config.to_arc();
         let wants_compression =

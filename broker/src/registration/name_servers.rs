@@ -1,9 +1,7 @@
-//! Schedules a broker's registrations with the name servers. Changes of the broker's topics are numbered. A
-//! registration carries either the whole topic table or, if the name server accepts that, a single changed topic.
+//! Schedules a broker's registrations with the name servers. It makes no calls and reads no clock.
 //!
-//! A request that changes a topic is answered only after the responsive name servers have the change. This file tracks
-//! the last change that each name server was sent, when to retry, and which servers are responsive. It makes no calls
-//! and reads no clock.
+//! Changes of the broker's topics are numbered, and a request that changes a topic is answered only after the
+//! responsive name servers have the change.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,8 +10,7 @@ use tokio::time::Instant;
 
 use crate::metadata::REGISTRATION_WAIT;
 
-/// How long a request that changes a topic waits for a name server that has never answered, as at startup. Longer than
-/// the usual `REGISTRATION_WAIT`.
+/// How long a request that changes a topic waits for a name server that has never answered, as at startup.
 pub(super) const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The backoffs before a name server that did not answer is called again. When they are used up, only the periodic
@@ -28,11 +25,10 @@ struct NameServer {
     /// Number of the last change that was sent to the server, whether it answered or not.
     last_sent_change: u64,
     in_flight: Option<Call>,
-    /// The server did not answer in time: changes do not wait for it until it answers again.
+    /// The server did not answer in time. Requests do not wait for it until it answers again.
     is_unresponsive: bool,
     has_answered: bool,
     accepts_single_topic: bool,
-    /// Number of unanswered calls in a row.
     consecutive_misses: usize,
     /// When the server is called again even without a change.
     retry_at: Option<Instant>,
@@ -77,9 +73,8 @@ impl NameServers {
         }
     }
 
-    /// Returns the name servers to call, and marks their calls as started. A server is called if it has no running
-    /// call, and lacks changes or is due for a retry. Each name comes with the number of changes that it lacks, or
-    /// `None` if it needs the whole table anyway.
+    /// Returns the name servers to call, and marks their calls as started. Each name comes with the number of changes
+    /// that the server lacks, or `None` if it needs the whole table anyway.
     pub(super) fn start_due_calls(
         &mut self,
         latest_change: u64,
@@ -126,7 +121,6 @@ impl NameServers {
         }
     }
 
-    /// Records that a name server has lost the registration, and needs all topics again.
     pub(super) fn mark_unregistered(&mut self, name: &str) {
         if let Some(server) = self.0.get_mut(name) {
             server.last_sent_change = 0;

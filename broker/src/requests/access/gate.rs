@@ -119,7 +119,6 @@ pub(crate) fn check(broker: &Broker, source: Source, command: &Command) -> Resul
         // which features a broker has.
         None => return Err(not_supported(code)),
     };
-    // Check the topics and groups that the request names, and then the messages that it refers to.
     rights.require_named(command)?;
     for requirement in requirements {
         if let Requirement::Message(level) = *requirement {

@@ -1,6 +1,6 @@
 //! Authorises requests that refer to messages by log offset, id or receipt handle, by looking up the messages' real
-//! topics. This happens before the handler runs, because a former master may instead forward the request to the new
-//! master under its own signature.
+//! topics. The check cannot be left to the handler, because a former master may forward the request to the new master
+//! under its own signature.
 
 use std::time::Duration;
 
@@ -165,7 +165,6 @@ fn is_in_its_queue(broker: &Broker, message: &MessageView) -> Result<bool, Refus
     let topic = message.topic();
     let offset = message.queue_offset();
     wait_for_dispatch(broker, at);
-    // Look in memory first, and use the blocking lookup only if that finds no matching entry.
     let queue = broker.store.queues().get(topic, message.queue_id());
     let queue = queue.filter(|queue| (queue.min_offset()..queue.max_offset()).contains(&offset));
     let mut bytes = Vec::new();

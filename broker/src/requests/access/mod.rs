@@ -98,8 +98,8 @@ fn prepare_initial_users(config: &BrokerConfig, persist: bool) -> Result<(), Acl
             rocketmq_users.display()
         );
     }
-    // Create the users, unless this broker once had a replicated users file and has lost it. Recreating that file would
-    // bring back the initial passwords.
+    // Do not recreate a replicated users file that this broker has lost, because that would bring back the initial
+    // passwords.
     if has_users_to_add && !config.has_lost_users() {
         let accounts_to_migrate = user_config.migrates.then(|| acl_settings(config));
         create_initial_users(&file, &configured, accounts_to_migrate.as_ref(), persist)?;
@@ -123,7 +123,6 @@ fn acl_settings(config: &BrokerConfig) -> AclSettings {
     }
 }
 
-/// The warning to log when the broker starts without access control. `None` if only this machine can reach the port.
 fn open_access_warning(config: &BrokerConfig) -> Option<&'static str> {
     let is_exposed = config.bind_ip().is_ok_and(|ip| !ip.is_loopback());
     is_exposed.then_some(

@@ -67,7 +67,6 @@ fn compressed_queue_list(broker: &Broker, first: i64) -> Result<Vec<u8>, Refusal
         .map_err(|error| Refusal::error(error.to_string()))
 }
 
-/// Returns the log range to copy and the queue list.
 pub(crate) fn begin(broker: &Arc<Broker>, request: &Command) -> Handled {
     // Refuse on a lagging slave: the backup would carry the current time but lack recent data.
     if let Some(lag_problem) = broker.replication.lag_problem() {
@@ -84,9 +83,9 @@ pub(crate) fn begin(broker: &Arc<Broker>, request: &Command) -> Handled {
         time: broker.clock.now_ms(),
     };
     let mut answer = success(request).with_header(&header);
-    // If the end is unconfirmed, say so in the answer, but do not refuse. The last surviving member of a set never
-    // learns that its last records were confirmed. Their producers may still have got an acknowledgement, so the backup
-    // must include those records.
+    // Report an unconfirmed end, but do not refuse. The last surviving member of a set never learns that its last
+    // records were confirmed. Their producers may still have got an acknowledgement, so the backup must include those
+    // records.
     if !range.is_confirmed && broker.role.uses_elections() {
         answer.ext.push(UNCONFIRMED_FIELD, "true");
     }
@@ -109,8 +108,7 @@ pub(crate) fn follow(broker: &Arc<Broker>, request: &Command) -> Handled {
         broker.log.standby.record_copy(time);
     }
     let mut range = LogRange::default();
-    // A fenced site accepts no more messages, because the standby takes over. Read that flag first, so that the log's
-    // end is final if the flag is set.
+    // Read the flag before the log's end, because the end is final only once the site is fenced.
     range.is_fenced = broker.log.catch_up.is_fenced();
     if range.is_fenced {
         broker.log.journal.writer()?.write_buffered()?;

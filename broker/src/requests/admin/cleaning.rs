@@ -30,8 +30,8 @@ pub(crate) fn clean_unused_topics(broker: &Arc<Broker>, request: &Command) -> Ha
     let deleted = if !broker.config.get().is_slave() {
         delete_unused_topics(broker)?
     } else if broker.log.journal.is_source_of_tables() {
-        // This slave follows its master's journal, and deletes nothing itself: its topic table may lag behind its
-        // commit log, so a new topic could look unused here.
+        // A slave that follows its master's journal deletes nothing itself. Its topic table may lag behind its commit
+        // log, so a new topic could look unused here.
         //
         // Some tools send the request to the master and every slave, so the slave answers with success, unless the
         // sender may have mistaken it for the master.
@@ -42,7 +42,7 @@ pub(crate) fn clean_unused_topics(broker: &Arc<Broker>, request: &Command) -> Ha
             success(request).with_remark("a slave deletes the queues that its master deletes")
         );
     } else {
-        // This is a slave whose master has no journal, so the master's deletions are not replicated. Delete locally.
+        // This slave's master has no journal, so the master's deletions are not replicated.
         let in_use: HashSet<String> = broker.topics.entries().1.into_keys().collect();
         let deleted = broker.store.clean_unused_topics(&in_use);
         deleted

@@ -60,8 +60,8 @@ fn derived_keys(broker: &Broker) -> Vec<(&'static str, String)> {
     if keys.broker_ip2.is_none() {
         found.push(("brokerIP2", host(&broker.identity.ha_address)));
     }
-    // The exported configuration has a `haListenPort`, but the broker ignores that setting. Append the real port; of
-    // several lines with one key, the last one counts.
+    // The exported configuration has a `haListenPort`, but the broker ignores that setting. Append the real port,
+    // because the last line with a key overrides the earlier ones.
     let port = broker.identity.ha_address.rsplit(':').next();
     found.push(("haListenPort", port.unwrap_or_default().to_owned()));
     if keys.rocketmq_home.is_none() {
@@ -129,7 +129,6 @@ fn update_locally(
     requested: &PropertiesFile,
 ) -> Result<PendingResponse, Refusal> {
     check_changes(broker, requested).map_err(Refusal::error)?;
-    // The new settings may shorten the retention of topics. The archive's table must then record these reductions.
     let reductions = broker.metadata.reductions_by_settings(requested);
     // Name servers learn `brokerPermission` as part of each topic's permission, and reread a master's topics only when
     // their version changes. So setting this key must also raise the topics' version.

@@ -35,7 +35,6 @@ pub(super) fn store_time(broker: &Broker, topic: &str, queue_id: i32, offset: i6
     .flatten()
 }
 
-/// Adds to `table` a group's progress in the first `queues` queues of a topic.
 fn add_progress(
     broker: &Broker,
     group: &str,
@@ -45,8 +44,8 @@ fn add_progress(
 ) {
     let counts_losses = !is_offline_and_unsubscribed(broker, group, topic);
     for queue_id in 0..queues {
-        // The backlog below leaves out messages that were deleted before the group consumed them. Add those to the
-        // group's lost messages first, unless the group has dropped the topic and is offline.
+        // The backlog leaves out messages that were deleted before the group consumed them, so count those as lost
+        // first.
         if counts_losses {
             broker
                 .positions
@@ -118,7 +117,6 @@ pub(crate) fn consume_stats(broker: &Arc<Broker>, request: &Command, rights: &Ri
     });
     body.offset_table = progress.collect();
     let mut answer = success(request).with_body(body.to_wire());
-    // The numbers of lost messages go into header fields.
     for loss in broker.positions.losses.list() {
         if loss.group == group && rights.sees_group_in_topic(group, &loss.topic) {
             answer.ext.push(&loss.key(), &loss.messages.to_string());
@@ -188,7 +186,6 @@ pub(crate) fn topic_stats(broker: &Arc<Broker>, request: &Command) -> Handled {
     for queue_id in 0..queues_in_use(&settings) {
         let min_offset = broker.positions.first_offset(topic, queue_id);
         let max_offset = reader.max_offset(topic, queue_id).get().max(0);
-        // Leave out queues that are both read-only and empty.
         if queue_id >= settings.write_queue_nums && min_offset >= max_offset {
             continue;
         }

@@ -1,5 +1,4 @@
-//! Handles the admin request `GET_GROUP_LAGS`. For each consumer group and topic that the caller may see, it reports
-//! the number of unconsumed messages, the age of the oldest, and the rates of arrival and consumption.
+//! Handles `GET_GROUP_LAGS`, which reports the lag of each consumer group in each topic that the caller may see.
 
 use std::sync::Arc;
 

@@ -72,8 +72,8 @@ fn relay(
     let broker = cx.broker.clone();
     let mut forwarded = Command::request(command.code);
     for (name, value) in command.ext.iter() {
-        // Forward all fields except the caller's credentials. A signature does not cover the request code, so the
-        // consumer could reuse it for other requests in the caller's name.
+        // Leave out the caller's credentials. A signature does not cover the request code, so the consumer could reuse
+        // it for other requests in the caller's name.
         if ![ACCESS_KEY, SIGNATURE, SECURITY_TOKEN].contains(&name) {
             forwarded.ext.set(name, value);
         }
