@@ -36,8 +36,8 @@ pub(super) fn status(broker: &Arc<Broker>, request: &Command, rights: &Rights) -
     body.held_bytes = status.held_bytes;
     body.local_hours = broker.config.get().store.file_reserved_time;
 
-    // Find each topic's retention in hours. Later sources override earlier ones: the commit log's default (only for a
-    // topic named in the request), the topic's attribute `reserve.time`, and the retention that the archiver applies.
+    // Later sources of a topic's retention override earlier ones: the commit log's default, the topic's attribute
+    // `reserve.time`, and the retention that the archiver applies.
     let mut hours_by_topic = BTreeMap::new();
     hours_by_topic.extend(
         header
@@ -90,8 +90,8 @@ pub(super) fn verify(broker: &Arc<Broker>, request: &Command) -> Handled {
 /// Makes this broker take over an existing archive, for example after its store was lost.
 pub(super) async fn adopt(broker: &Arc<Broker>, request: &Command) -> Handled {
     let adopted = broker.archiver.adopt().await;
-    // Adoption can raise a topic's retention at this broker, even if it then fails. So before checking its result, copy
-    // any longer retentions to the catalog.
+    // Adoption can raise a topic's retention at this broker even if it then fails, so copy any longer retentions to the
+    // catalog before checking the result.
     broker
         .catalog
         .raise_retention(broker.catalog.longer_local_retentions())
@@ -99,7 +99,7 @@ pub(super) async fn adopt(broker: &Arc<Broker>, request: &Command) -> Handled {
     Ok(success(request).with_body(adopted?.to_wire()))
 }
 
-/// Lists the archive's unneeded objects, and deletes them on request.
+/// Lists the archive's unneeded objects, and deletes them if `header.remove` is set.
 pub(super) fn orphans(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: ArchiveOrphansRequest = request.header()?;
     let orphans = Handle::current().block_on(broker.archiver.orphans(header.remove))?;

@@ -177,7 +177,6 @@ async fn assignments(broker: &Broker, request: &Command) -> Handled {
             query.strategy_name
         )));
     }
-    // A broadcasting group always pulls.
     let share = broker
         .receives
         .receive_mode(&query.consumer_group, &query.topic)

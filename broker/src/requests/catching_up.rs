@@ -18,14 +18,14 @@ use crate::services::Broker;
 
 use super::{access, offsets};
 
-/// How long a request waits for the broker to catch up. A connection is not read meanwhile, so its next request may sit
-/// out this wait and then its own. Together they must stay below 1 s, because the gRPC proxy gives up on a receive 1 s
-/// after its poll time.
+/// How long a request waits for the broker to catch up. Its connection is not read meanwhile, so the next request may
+/// wait twice this time. That must stay below 1 s, because the gRPC proxy gives up on a receive 1 s after its poll
+/// time.
 pub(super) const CATCH_UP_WAIT: Duration = Duration::from_millis(400);
 
-/// Whether a request is served without waiting. Exempt are the requests that master and slaves need in order to catch
-/// up, and those that an operator needs for diagnosis. Being an admin is no exemption, since the catalog may have
-/// deleted that user.
+/// Whether a request is served without waiting. The exempt requests are those that master and slaves need in order to
+/// catch up, and those that an operator needs for diagnosis. An admin is not exempt, since the catalog may have deleted
+/// that user.
 pub(super) fn is_exempt(broker: &Broker, command: &Command) -> bool {
     let broker_account = broker.account.as_ref().map(|account| account.access_key());
     // A master and its slaves recognise each other by signing with the same account.
@@ -36,14 +36,14 @@ pub(super) fn is_exempt(broker: &Broker, command: &Command) -> bool {
 }
 
 pub(super) fn is_admitted_after_wait(broker: &Broker, source: Source, command: &Command) -> bool {
-    // *Traffic* is the requests of producers and consumers. It is recognised by the request code and not by the
-    // sender's rights, because without access control everybody is an admin.
+    // The requests of producers and consumers are recognised by their code and not by the sender's rights, because
+    // without access control everybody is an admin.
     let is_traffic = Trait::Traffic.applies_to(command.code);
     match broker.log.catch_up.state().phase {
         // `Stale`: the broker serves with an unverified copy of the catalog.
         Phase::Current | Phase::Stale => !(is_traffic && broker.log.catch_up.is_fenced()),
-        // Still catching up. Allow only changes of master, since the broker may need a new master in order to catch up.
-        // Even these requests wait first, so that the broker has time to fetch the current users.
+        // Allow only changes of master, since the broker may need a new master in order to catch up. Even these
+        // requests wait first, so that the broker has time to fetch the current users.
         Phase::Waiting => matches!(command.code, request::ELECT_MASTER | request::HAND_OVER),
         // The set has not joined the catalog yet.
         Phase::AdminsOnly => {

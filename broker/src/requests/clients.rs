@@ -81,9 +81,9 @@ pub(crate) fn consumer_ids(broker: &Arc<Broker>, request: &Command) -> Handled {
         .iter()
         .any(|member| source_of(&member.connection).gateway_client.is_some());
     if has_gateway || broker.config.get().store.master_address.is_some() {
-        // With a gateway or a load balancer (at `master_address`), a client may be connected twice: directly and
-        // through the load balancer, or through a new gateway and one that has died. If its id were listed twice, the
-        // queues assigned to the second entry would have no reader.
+        // A client may be connected twice: directly and through a load balancer (at `master_address`), or through a new
+        // gateway and one that has died. If its id were listed twice, the queues assigned to the second entry would
+        // have no reader.
         consumer_id_list.sort();
         consumer_id_list.dedup();
     }
@@ -269,8 +269,7 @@ pub(crate) fn topic_consumed_by(
     Ok(success(request).with_body(body.to_wire()))
 }
 
-/// Called after a member has left a consumer group. If it was the last, disables the group's filters until the group
-/// comes back.
+/// If the group's last member has left, disables the group's filters until the group comes back.
 pub(crate) fn on_consumer_left(broker: &Broker, group: &str) {
     if !broker.clients.is_online(group) {
         broker

@@ -257,7 +257,7 @@ impl StatsTable {
         );
     }
 
-    /// Adds the counters and timings of the stages of a send, and those of the store. RocketMQ does not report these.
+    /// RocketMQ does not report these counters.
     fn add_stage_counters(&mut self, broker: &Broker) {
         for (name, value) in broker.stats.send.snapshot() {
             self.put(format!("send.{name}"), value);

@@ -24,13 +24,12 @@ pub(crate) fn all_topics(broker: &Arc<Broker>, request: &Command, rights: &Right
 
 /// Returns the consumer offsets that the caller may see.
 ///
-/// Another master names topics in the field `TOPIC_LIST`, to learn which groups consume them. The answer is flagged if
-/// it may be incomplete: `FROM_SLAVE` if this broker is not the master, and `HIDDEN_OFFSETS` if access control removed
-/// entries.
+/// Another master names topics in the field `TOPIC_LIST`, to learn which groups consume them. The answer is then
+/// flagged if it may be incomplete: `FROM_SLAVE` if this broker is not the master, and `HIDDEN_OFFSETS` if access
+/// control removed entries.
 pub(crate) fn all_offsets(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     if request.ext.contains(FIRST_CONTACT_FIELD) {
-        // Another master contacts this broker for the first time, and may be unknown here. Wake the task that discovers
-        // other masters.
+        // The master that makes this first contact may be unknown here, so wake the task that discovers other masters.
         broker.positions.new_sets.has_news.notify_one();
     }
     let mut answer = success(request);

@@ -82,8 +82,8 @@ fn refine_largest(mut estimates: Vec<&mut QueueEstimate>) {
     }
 }
 
-/// Counts the same queues as `consumption::topic_stats`. An internal topic may have no settings; its queues are then
-/// taken from the store.
+/// Counts the same queues as `consumption::topic_stats`. For an internal topic without settings, counts the messages in
+/// the store's queues.
 fn count_messages_and_queues(broker: &Broker, topic: &str) -> TopicUsage {
     let mut usage = TopicUsage::default();
     usage.rate = broker.stats.topic_tps(topic);

@@ -1,4 +1,4 @@
-//! Audit logging of admin requests: decides which requests are audited, and which part of a request's body is logged.
+//! Audit logging of admin requests.
 
 use minimq_common::acl::internal::AuditedChange;
 use minimq_common::acl::internal::audit_change_via;
@@ -60,8 +60,8 @@ fn is_audited(command: &Command) -> bool {
     }
 }
 
-/// Adds the request's body to the audit entry, but only the parts known to hold no secret. Passwords are masked, and
-/// the parameters of a message filter are left out.
+/// Adds to the audit entry only those parts of the request's body that are known to hold no secret. The parameters of a
+/// message filter are therefore left out.
 fn add_body(change: &mut AuditedChange, command: &Command) {
     let body = &command.body;
     let logged_body = match command.code {

@@ -39,14 +39,13 @@ pub(super) struct Signing {
 
 /// On the slave: builds the request to forward.
 pub(super) fn wrap_forwarded(request: &Command, source: Source, signing: Signing) -> Command {
-    // Mark the request as forwarded. A signature covers only the values of the fields, so this empty one keeps the
-    // client's signature valid.
+    // A signature covers only the values of the fields, so this empty marker keeps the client's signature valid.
     let mut forwarded = request.clone().with_ext(FORWARDED, "");
     // Never pass on values that the client itself has put into these fields.
     forwarded.ext.remove(CLIENT_ADDRESS_FIELD);
     forwarded.ext.remove(CLIENT_GATEWAY_FIELD);
-    // Without an account, this slave leaves the client's signature in place. A master of an earlier release would check
-    // that signature against the added fields too, and reject the request. So add none.
+    // Add no fields, because a master of an earlier release would check the client's signature against them too, and
+    // reject the request.
     if !signing.has_account && !signing.master_knows_fields {
         return forwarded;
     }
@@ -89,8 +88,8 @@ pub(crate) fn unwrap_forwarded(
             request.ext.push(field, value);
         }
     }
-    // An admin has signed the forwarded request, so its client fields are trusted. `allows` logs no denial, because the
-    // code below may still accept the request.
+    // Trust the client fields if an admin has signed them. `allows` logs no denial, which matters because the code
+    // below may still accept the request.
     if control.allows(&control.sender_via(forwarded, peer), Right::ADMIN) {
         return Some((claimed, request));
     }

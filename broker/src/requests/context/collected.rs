@@ -150,9 +150,9 @@ pub(crate) fn account_of<'c>(control: &AccessControl, command: &'c Command) -> O
 
 pub(crate) type Planned<'c> = (&'c SendRequest, Plan<'c>);
 
-/// Tracks messages that are appended but not yet dispatched to the consume queues. Dispatch is deferred until the
-/// producer's answers are written. The connection's thread then does it for a few messages, or wakes the dispatch
-/// thread for more.
+/// Tracks whether messages are appended but not yet dispatched. Dispatch is deferred until the producer's answers are
+/// written. The connection's thread then dispatches a few messages itself, or wakes the dispatch thread if there are
+/// more.
 #[derive(Debug)]
 pub(crate) struct PendingDispatch {
     store: Arc<Store>,

@@ -3,9 +3,8 @@
 //!
 //! A broker forwards in two cases:
 //!
-//! - It is passing, or has recently passed, the master role to a slave (a *handover*). `broker.forwarding` tracks that
-//!   period, the *window*, which opens when the broker stops accepting messages and closes 40 s after the broker has
-//!   become a slave.
+//! - It is handing over the master role, or has recently done so. `broker.forwarding` tracks this *window*, which opens
+//!   when the broker stops accepting messages and closes 40 s after the broker has become a slave.
 //! - It is a slave, and the name servers elect the masters. This needs no window, so it also covers a former master
 //!   that has restarted.
 //!
@@ -26,8 +25,8 @@ use super::client_fields::{Signing, wrap_forwarded};
 use crate::base::{Refusal, boot_time};
 use crate::services::Broker;
 
-/// Once a handover has lasted, or an elected master has been unreachable, for this many hold times, requests are
-/// refused without waiting. Producers then have time to try another broker.
+/// Requests are refused without waiting after this many hold times, counted from the start of a handover or from when
+/// an elected master became unreachable. Producers then have time to try another broker.
 const HOLDS_PER_HANDOVER: u32 = 2;
 const RETRY_BACKOFF: Duration = Duration::from_millis(20);
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
@@ -88,8 +87,6 @@ impl ForwardQueue {
         while !pending.is_empty() {
             let is_last_attempt = boot_time() >= deadline || broker.stopping.is_cancelled();
             if let Some(master) = connect_to_master(broker).await {
-                // Requests behind one that removes messages, such as the recall of a timer, are sent only after it is
-                // answered. The last attempt sends everything.
                 let later = pending.split_off(if is_last_attempt {
                     pending.len()
                 } else {
@@ -101,7 +98,8 @@ impl ForwardQueue {
                     master_knows_fields: broker.master.authorizing_address().is_some(),
                 };
                 pending = forward_batch(&master, signing, pending, is_last_attempt, answers).await;
-                // A former master delays its shutdown while clients still use it. This use was zero seconds ago.
+                // Record that a client has just used this broker, because a former master delays its shutdown while
+                // clients use it.
                 broker.forwarding.record_use(Duration::ZERO);
                 let all_answered = pending.is_empty();
                 pending.extend(later);
@@ -124,8 +122,8 @@ impl ForwardQueue {
 }
 
 /// Whether this slave may answer a deletion with success and do nothing. Some tools send a deletion to the master and
-/// to every slave, and the master's deletion is replicated anyway. Doing nothing is unsafe if the sender could have
-/// mistaken this broker for the master, because then no broker would carry out the deletion.
+/// to every slave, and the master's deletion is replicated anyway. But if the sender has mistaken this broker for the
+/// master, no broker would carry out the deletion.
 pub(crate) fn may_leave_to_master(broker: &Broker) -> bool {
     // That mistake is possible if masters are elected, if this broker was recently the master, or if the master is
     // unreachable.
@@ -134,8 +132,6 @@ pub(crate) fn may_leave_to_master(broker: &Broker) -> bool {
         && !*broker.master.watch_unreachable().borrow()
 }
 
-/// Whether this slave can forward to an elected master. The master must be reachable, or have been unreachable only
-/// briefly.
 fn is_slave_of_elected_master(broker: &Broker) -> bool {
     broker.config.get().is_slave()
         && broker.role.uses_elections()
@@ -170,7 +166,7 @@ fn was_forwarded(request: &Command) -> bool {
     request.ext.iter().any(|(key, _)| key == FORWARDED)
 }
 
-/// Whether a queued request is a send. The queue holds only sends and requests whose code has `Trait::Forwarded`.
+/// The queue holds only sends and requests whose code has `Trait::Forwarded`.
 fn is_send(request: &Command) -> bool {
     !Trait::Forwarded.applies_to(request.code)
 }
