@@ -12,8 +12,6 @@ use crate::services::Broker;
 
 use super::context::{Handled, RequestContext, success};
 
-/// mini-MQ's filter servers, unlike RocketMQ's, send the header field `JUDGES`, which says that they can run deployed
-/// filters.
 pub(crate) fn register(cx: &RequestContext<'_, '_>, request: &Command) -> Handled {
     let broker = cx.broker;
     let header: RegisterFilterServerRequest<'_> = request.header()?;
@@ -40,7 +38,7 @@ pub(crate) fn register(cx: &RequestContext<'_, '_>, request: &Command) -> Handle
         broker_id: broker.config.get().broker.broker_id,
     };
     let mut answer = success(request).with_header(&answer);
-    // Only mini-MQ's filter servers understand `OPEN_ACCESS_FIELD`.
+    // Only mini-MQ's filter servers send `JUDGES`, and only they understand `OPEN_ACCESS_FIELD`.
     if request.ext.contains(JUDGES) && broker.config.get().allows_anonymous() {
         answer.ext.push(OPEN_ACCESS_FIELD, "true");
     }

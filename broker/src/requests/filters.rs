@@ -127,7 +127,7 @@ pub(crate) fn download_module(broker: &Arc<Broker>, request: &Command, rights: &
             .iter()
             .any(|entry| entry.name == name)
     };
-    // The caller may neither inspect the cluster nor see this filter, so `require` returns the standard access error.
+    // `require` fails here, and so returns the standard access error.
     if !rights.allows(inspect) && !is_visible() {
         rights.require(inspect)?;
     }

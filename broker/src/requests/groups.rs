@@ -1,5 +1,4 @@
-//! Admin requests that create, change, list and delete consumer groups. Changes are only parsed here, into a
-//! `SettingChange` that the caller applies.
+//! Admin requests for consumer groups. Changes are only parsed here, into a `SettingChange` that the caller applies.
 
 use std::sync::Arc;
 

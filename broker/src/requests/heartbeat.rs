@@ -75,7 +75,6 @@ pub(crate) fn heartbeat(
         .capture_durability()
         .with_forced_fsync()
         .allow_without_slave();
-    // Comparing these versions later shows whether the heartbeat has created a topic or a group.
     let versions = || (broker.topics.version(), broker.groups.version());
     let versions_before = versions();
     let mut filter_changes = Vec::new();
@@ -102,8 +101,7 @@ pub(crate) fn heartbeat(
     };
     let mut consumers = Vec::from_iter(&data.consumer_data_set);
     consumers.retain(|consumer| !consumer.group_name.is_empty());
-    // With this field, the sender asks the broker to refuse a missing group instead of creating it. All groups are
-    // checked first, so that a refused heartbeat changes nothing.
+    // All groups are checked first, so that a refused heartbeat changes nothing.
     if request.ext.contains(EXISTING_GROUP) {
         for consumer in &consumers {
             broker.metadata.check_group_exists(&consumer.group_name)?;
@@ -139,8 +137,8 @@ pub(crate) fn heartbeat(
             return Ok(success(request).into());
         }
     };
-    // If the topic table's version has changed, a retry topic was created. Then also wait until it is registered with
-    // the name servers, because tools may look it up as soon as the consumer has started.
+    // If a retry topic was created, also wait until it is registered with the name servers, because tools may look it
+    // up as soon as the consumer has started.
     Ok(
         PendingResponse::after(durability.for_change_ending_at(end), success(request))
             .and_registered(versions().0 != versions_before.0),

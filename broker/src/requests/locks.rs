@@ -1,6 +1,5 @@
-//! Requests with which consumers lock and unlock queues, so that only one member of a group reads a queue and messages
-//! stay in order. Both handlers run on the connection's task, so requests take effect in the order in which they were
-//! sent. An answer is sent once the change of the locks is durable.
+//! Requests with which consumers lock and unlock queues. Both handlers run on the connection's task, so requests take
+//! effect in the order in which they were sent. An answer is sent once the change of the locks is durable.
 
 use minimq_protocol::Command;
 use minimq_protocol::body::{LockBatchBody, LockBatchResponseBody};

@@ -88,7 +88,7 @@ fn query_without_offset(broker: &Arc<Broker>, request: &Command) -> Handled {
         && let Some(default) = broker.positions.default_offset(queue)
     {
         // After `query` found no offset, a pull of another queue may have stored the group's start offsets for all
-        // queues. `default_offset` then mistakes this queue for a newly added one, and returns its beginning. So prefer
+        // queues. `default_offset` then mistakes this queue for a newly added one and returns its beginning, so prefer
         // the stored offset.
         let stored = (broker.positions).committed(queue.group, queue.topic, queue.queue_id);
         let offset = stored.filter(|offset| *offset >= 0).unwrap_or(default);

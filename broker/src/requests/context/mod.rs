@@ -7,7 +7,7 @@
 //!
 //! Under `run_inline` and `run_blocking`, a handler may return a `PendingResponse` instead of a plain answer. The
 //! framework then delays the answer until the request's effects are durable and, if needed, registered with the name
-//! servers. A handler's error, a `Refusal`, becomes an error answer.
+//! servers.
 
 mod admitted;
 mod audit;
@@ -80,7 +80,6 @@ impl From<Command> for PendingResponse {
 }
 
 impl PendingResponse {
-    /// An answer that is sent once `change` is durable.
     pub(crate) fn after(change: PendingChange, answer: Command) -> Self {
         Self {
             change,
@@ -110,8 +109,8 @@ impl PendingResponse {
     }
 
     /// Like [`PendingResponse::and_registered`], for a topic that is new on this broker. Consumer groups may already
-    /// read the topic on other brokers. The answer also waits briefly until this broker has discovered those groups and
-    /// given them start offsets.
+    /// read the topic on other brokers, so the answer also waits briefly until this broker has discovered those groups
+    /// and given them start offsets.
     pub(crate) fn and_groups_discovered(self) -> Self {
         Self {
             awaits_group_discovery: true,
@@ -119,8 +118,7 @@ impl PendingResponse {
         }
     }
 
-    /// The answer also waits until the archive has recorded `removal`. Only for handlers under
-    /// `RequestContext::run_blocking`.
+    /// Only for handlers under `RequestContext::run_blocking`.
     pub(crate) fn and_recorded_in_archive(self, removal: Removal) -> Self {
         Self {
             removal: Some(removal),

@@ -73,7 +73,6 @@ impl PendingQueues {
         Some(done.drop_guard())
     }
 
-    /// Queues a send behind the topic's previous send, and behind the removals that have arrived since.
     pub(crate) fn enqueue_send(&mut self, topic: &str) -> QueueTicket {
         let done = CancellationToken::new();
         let queue = self.0.entry(topic.to_owned()).or_default();
@@ -87,10 +86,9 @@ impl PendingQueues {
         }
     }
 
-    /// Called before the connection's next batch of sends. New sends must join a topic's queue as long as it exists,
-    /// and a busy producer would keep the queue alive forever. So once the removals are done and the window is loaded,
-    /// this function waits for the queue's last send, and removes the queue. Queues that are still blocked are left
-    /// alone.
+    /// Waits for the last send of each queue that is no longer blocked by a removal or a loading window, and removes
+    /// that queue. Call it before the connection's next batch of sends. Otherwise a busy producer would keep a queue
+    /// alive forever, because new sends must join a topic's queue as long as it exists.
     pub(crate) async fn drain(&mut self, broker: &Broker) {
         for (topic, queue) in &self.0 {
             if let Some(last_send) = &queue.last_send

@@ -19,8 +19,8 @@ const NAME_SERVER_TIMEOUT: Duration = Duration::from_secs(1);
 const BROKER_TIMEOUT: Duration = Duration::from_secs(2);
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Compares this broker's attachments with those of each other set, until this broker lacks none of that set's
-/// attachments. That set is then *settled*, and not asked again, because admin tools send later changes to all brokers.
+/// Compares this broker's attachments with those of each other set. A set is *settled* once this broker lacks none of
+/// its attachments. It is then not asked again, because admin tools send later changes to all brokers.
 pub(crate) struct AttachmentCheck {
     filters: Arc<Filters>,
     peers: RemotePeers,
@@ -37,8 +37,8 @@ impl AttachmentCheck {
         }
     }
 
-    /// Keeps comparing. Once all known sets are settled and nothing is missing, waits until this broker next registers
-    /// with the name servers. The name servers may know more sets by then. Never returns.
+    /// Never returns. Once all known sets are settled and nothing is missing, it pauses until this broker's next
+    /// registration, because the name servers may know more sets by then.
     pub(crate) async fn compare_repeatedly(mut self, registration: &Registration) {
         let mut seen = registration.registered.get();
         loop {

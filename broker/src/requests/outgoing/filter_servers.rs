@@ -129,7 +129,6 @@ impl FilterRunner for ConnectedFilterServers {
 }
 
 impl ConnectedFilterServers {
-    /// If a filter server fails, this tries another.
     async fn request_evaluation(
         &self,
         attached: &ActiveAttachment,
@@ -226,7 +225,7 @@ async fn evaluate_on(
     }
 }
 
-/// Has a server compile a module, and start it for an attachment if there is one.
+/// Makes a server compile a module, and start it for an attachment if there is one.
 pub(super) async fn load(
     registry: &FilterServerRegistry,
     server: &Connection,
@@ -243,9 +242,8 @@ pub(super) async fn load(
     if let Some(attachment) = attachment {
         registry.set_module_processed(server, &attachment.hash, answer.code != STILL_COMPILING);
     }
-    // The filter is an expression, and the server has refused it. The broker has already validated the expression, so
-    // the server must run an older release. Its error (an empty module, or unknown syntax) would be misleading, so add
-    // advice.
+    // The broker has already validated the expression, so a server that refuses it must run an older release. The
+    // server's error (an empty module, or unknown syntax) would be misleading, so add advice.
     if answer.code != response::SUCCESS
         && attachment.and_then(FilterAttachment::expression).is_some()
     {

@@ -12,7 +12,6 @@ use minimq_remoting::{CallError, Client};
 use crate::base::name_servers_of;
 use crate::config::BrokerConfig;
 
-/// The name servers in `namesrvAddr`. The list is read from the current configuration on each use.
 pub(super) struct ConfiguredNameServers {
     pub(super) config: Arc<Config<BrokerConfig>>,
     pub(super) client: Client,
