@@ -1,8 +1,8 @@
 //! Changes the catalog with optimistic concurrency. A master reads the latest entries, computes edits from them,
 //! proposes the edits to the leading name server, and applies the result locally. After a conflict it starts again.
 //!
-//! A change can fail at two stages: the name servers refuse it, or they accept it but this master cannot apply it. In
-//! the second case the catalog keeps the change, and `not_applied_error` tells the client so.
+//! If the name servers accept a change that this master cannot apply, the catalog keeps it, and `not_applied_error`
+//! tells the client so.
 
 use std::time::Duration;
 
@@ -35,8 +35,8 @@ pub(crate) trait Requester: Sync {
 }
 
 impl Catalog {
-    /// Changes the catalog with the edits that `edit` computes, and returns when this master has applied them. `edit`
-    /// is called again after a conflict.
+    /// Changes the catalog, and returns when this master has applied the change. `edit` is called again after a
+    /// conflict.
     pub(crate) async fn change<T: Send>(
         &self,
         mut edit: impl FnMut(&Content, &mut Edits) -> Result<T, Refusal> + Send,
@@ -56,8 +56,8 @@ impl Catalog {
         result.ok_or_else(busy)
     }
 
-    /// As [`Catalog::change`], for settings that the broker's journal stores. The returned `PendingChange` lets the
-    /// caller wait until the journal's records are durable.
+    /// Like [`Catalog::change`], for settings that the journal stores. The `PendingChange` lets the caller wait until
+    /// their records are durable.
     pub(crate) async fn change_journalled<T: Send>(
         &self,
         edit: impl FnMut(&Content, &mut Edits) -> Result<T, Refusal> + Send,
@@ -87,7 +87,6 @@ impl Catalog {
         changed.await.map(|((), change)| change)
     }
 
-    /// Runs the read, edit and propose cycle, repeating it after conflicts.
     pub(super) async fn change_locked(
         &self,
         sync: &mut SyncState,
@@ -96,11 +95,10 @@ impl Catalog {
         let deadline = Instant::now() + CONTENTION_TIMEOUT;
         loop {
             let update = self.read_now(sync).await?;
-            // Bring this master up to date first. If it cannot write the entries to its journal, keep the error for
-            // `check_applied` and go on. Revoking a user needs no journal, and must still work.
+            // Bring this master up to date first. After a journal error, keep the error for `check_applied` and go on,
+            // because revoking a user needs no journal and must still work.
             let mut apply_result = self.handle_read_result(sync, Ok(update));
-            // `latest` is `None` if this broker is not a master or does not follow the catalog. Report the journal
-            // error if there was one, and otherwise why the broker does not follow.
+            // `latest` is `None` if this broker is not a master or does not follow the catalog.
             let Some(content) = self.latest() else {
                 return apply_result.and(Err(self
                     .why_not_following()
@@ -149,8 +147,7 @@ impl Catalog {
         Ok(())
     }
 
-    /// Fails unless this broker has applied the entries of all `keys`. The reason given is the entry's own failure, or
-    /// else the journal error in `apply_result`.
+    /// Fails unless this broker has applied the entries of all `keys`.
     fn check_applied(
         &self,
         sync: &SyncState,

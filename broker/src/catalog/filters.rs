@@ -25,8 +25,8 @@ use super::{Catalog, Requester};
 /// Number of hash bytes in an attachment id: few enough for a JSON number to represent the id exactly.
 const ID_BYTES: usize = 6;
 
-/// Derives an attachment's id from its content. The id is thus known before the catalog has the attachment, so the
-/// filter servers can load it in advance. A leading 1 keeps the id from being 0.
+/// Derives an attachment's id from its content, so that the filter servers can load the attachment before the catalog
+/// has it. A leading 1 keeps the id from being 0.
 fn attachment_id(attachment: &FilterAttachment) -> i64 {
     let name = AttachmentEntry::name(&attachment.group, &attachment.topic);
     let hash = Sha256::digest(name + &AttachmentEntry::of(attachment).encode().0);
@@ -159,8 +159,8 @@ impl Catalog {
                 Ok(())
             })
             .await?;
-        // Also delete the module locally. A deployment may have stored the module and then failed to write the catalog
-        // entry. Removing the entry would not delete such a module.
+        // A deployment may have stored the module and then failed to write its catalog entry. Removing the entry would
+        // not delete such a module, so delete it here.
         may_block(|| self.filters.delete(name, version)).map_err(Refusal::partly_applied)
     }
 
@@ -186,7 +186,6 @@ impl Catalog {
         in_thread(move || filters.preload(&to_preload, &module)).await??;
         self.change_authorized(requester, |catalog, edits| {
             self.filters.validate_attachment(&attachment)?;
-            // Without an inline expression, the attachment depends on a deployed filter version.
             if attachment.expression().is_none() {
                 // Rewrite the version's entry unchanged, so that this edit conflicts with a concurrent deletion of that
                 // version.

@@ -1,10 +1,9 @@
-//! The background task that keeps a broker up to date with the catalog. A master long-polls the leading name server. A
-//! slave receives its local copy of the catalog through replication, so at startup it only waits until it has caught up
-//! with its master.
+//! Keeps a broker up to date with the catalog. A master long-polls the leading name server. A slave gets its local copy
+//! through replication, so it only waits until it has caught up with its master.
 //!
 //! A broker normally begins in the phase `Waiting`, and holds back requests. When `follow` has caught up, the phase
-//! becomes `Current`. In two cases the broker serves earlier, in the phase `Stale`, while `follow` goes on: if the wait
-//! limit passes (`enforce_wait_limit`), or if a new master finds its copy up to date (`serve_early_if_up_to_date`).
+//! becomes `Current`. The broker serves earlier, in the phase `Stale`, if the wait limit passes (`enforce_wait_limit`),
+//! or if it is a new master whose copy is up to date (`serve_early_if_up_to_date`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,8 +34,7 @@ impl Catalog {
     /// Asks the name servers whether the cluster has a catalog. Answers to registrations say so too, but a starting
     /// broker must know before it serves clients.
     pub(crate) async fn probe(&self) {
-        // No need to ask if this broker already knows of a catalog. But if the store was restored from a backup, that
-        // knowledge may be outdated.
+        // A restored store's knowledge of a catalog may be outdated.
         if self.is_enabled() && !self.restore_marker().exists() {
             return;
         }
@@ -45,7 +43,6 @@ impl Catalog {
                 .has_catalog(Target::new(server, PROBE_TIMEOUT), &self.identity.cluster)
         };
         let servers = name_servers_of(&self.config.get());
-        // Ignore failed calls. One `true` among the answers suffices.
         if let Some(has_catalog) = join_all(servers.iter().map(ask))
             .await
             .into_iter()
@@ -56,8 +53,7 @@ impl Catalog {
         }
     }
 
-    /// Follows the catalog until the broker stops. The loops start again in each `term`, that is, whenever the broker
-    /// changes its role or learns that there is a catalog.
+    /// Follows the catalog until the broker stops. The loops start again in each term.
     pub(crate) async fn keep_following(self: Arc<Self>) {
         loop {
             let term = self.log.catch_up.state().term;
@@ -90,7 +86,7 @@ impl Catalog {
             .await;
     }
 
-    /// How long to wait for the catalog before serving with the local copy. `None` (a negative setting): forever.
+    /// How long to wait for the catalog before serving with the local copy. `None` (a negative setting) means forever.
     pub(super) fn wait_limit(&self) -> Option<Duration> {
         self.config
             .get()
@@ -160,8 +156,8 @@ impl Catalog {
         });
     }
 
-    /// Takes the lock for applying and changing the catalog. If a new term has begun, resets the reported status
-    /// (`view`) and the sync state, except for what it says about the store.
+    /// Takes the lock for applying and changing the catalog. If a new term has begun, resets `view` and the sync state,
+    /// except for `is_joining` and `wiped`, which describe the store.
     pub(super) async fn lock_sync(&self) -> MutexGuard<'_, SyncState> {
         let mut sync = self.sync.lock().await;
         let term = self.log.catch_up.state().term;
@@ -215,9 +211,8 @@ impl Catalog {
     /// Lets a new master serve at once if its local copy is up to date. Reading and checking a large catalog first
     /// would prolong the failover.
     async fn serve_early_if_up_to_date(&self, term: u64) -> Result<(), map::Refusal> {
-        // This shortcut is only for a failover. It is skipped if the wait for the catalog is unlimited. In that case
-        // the operator wants certainty, and only a full read shows whether the catalog has diverged from the local
-        // copy.
+        // An unlimited wait means that the operator wants certainty, and only a full read shows whether the catalog has
+        // diverged from the local copy.
         if !self.log.catch_up.waits_after_failover() || self.wait_limit().is_none() {
             return Ok(());
         }
@@ -237,8 +232,8 @@ impl Catalog {
         let have_users_changed = keys
             .chain(&changes.removed)
             .any(|key| matches!(Kind::split(key), Some((Kind::User, _))));
-        // The copy is current if it has the leader's version and no user has changed. An answer with the whole catalog
-        // does not show what has changed, so it does not count.
+        // An answer with the whole catalog does not show what has changed, so it cannot prove that the users are
+        // current.
         if changes.version == local_version && !changes.is_whole && !have_users_changed {
             self.serve_with_copy(term);
         }
@@ -300,7 +295,6 @@ impl Catalog {
         }
         let master = self.ask_master().await?;
         self.remove_restore_marker()?;
-        // If the master refuses clients because the broker set has not joined the catalog, this slave refuses them too.
         let is_outside = master.standing == CatalogMembership::Outside && !master.serves;
         if is_outside {
             self.log.catch_up.advance(term, |_| Phase::AdminsOnly);

@@ -1,5 +1,5 @@
 //! Applies and changes the consumer groups in the catalog. A group's settings and consume modes (pull or POP) are
-//! cluster-wide, whereas its offsets are local to each set.
+//! cluster-wide, but its offsets are local to each set.
 
 use std::collections::BTreeMap;
 
@@ -152,8 +152,8 @@ impl Catalog {
         };
         self.change(edit).await?;
         let mut sync = self.lock_sync().await;
-        // Another request may have recreated the group in the catalog just now, and the local deletion below would
-        // wrongly remove it. Mark the entry as unapplied, so that it is applied again afterwards.
+        // Another request may just have recreated the group in the catalog, and the deletion below would wrongly remove
+        // it. Mark the entry as unapplied, so that it is applied again afterwards.
         sync.unapplied.insert(Kind::Group.key(group));
         may_block(|| self.metadata.delete_group(group, removes_offsets))
             .map_err(Refusal::partly_applied)
@@ -176,7 +176,7 @@ impl Catalog {
         self.change_authorized(requester, edit).await
     }
 
-    /// Prepares for setting a consume mode: checks that the topic exists, and auto-creates the group if needed.
+    /// Checks that the topic exists, and auto-creates the group if needed.
     pub(crate) fn prepare_mode(&self, group: &str, topic: &str) -> Result<(), Refusal> {
         if !self.metadata.topics.contains(topic) && !self.local_copy().contains(Kind::Topic, topic)
         {

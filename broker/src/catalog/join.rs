@@ -7,9 +7,9 @@
 //! 3. The master stores the catalog (`initialize_copy`), applies it, and adds what the catalog lacks about this set
 //!    (`propose_missing_entries`).
 //!
-//! This file also handles two special cases. A store that was restored from a backup has to join again. If a set's
-//! store was replaced by an empty one, the set's catalog entry gets the flag `wiped`. The flag warns whoever removes
-//! the set that the former store may have had unconsumed messages.
+//! A store that was restored from a backup has to join again. If a set's store was replaced by an empty one, the set's
+//! catalog entry gets the flag `wiped`. The flag warns whoever removes the set that the former store may have had
+//! unconsumed messages.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -33,18 +33,16 @@ use super::kinds::is_journalled;
 use super::{Catalog, SyncState};
 
 impl Catalog {
-    /// Exports this set's settings for `mqadmin cluster init` and `cluster join`.
     pub(crate) async fn export_settings(&self) -> Result<SetSettings, Refusal> {
         self.log.refuse_on_slave()?;
         // Fails until the journal is writable. Before that, the tables may be incomplete.
         drop(self.log.journal.writer()?);
         self.probe().await;
         let mut sync = self.lock_sync().await;
-        // If there is no catalog yet, `mqadmin` is about to create one that lists this set. If the store is empty,
-        // `detect_replaced_store` would then conclude that an earlier store was lost. So remember that the set is only
-        // joining.
+        // If there is no catalog yet, `mqadmin` is about to create one that lists this set. Without the flag,
+        // `detect_replaced_store` would take an empty store for a replaced one.
         sync.is_joining |= !self.is_enabled();
-        // Catch up with the catalog. If there is none, only check that this broker could read one.
+        // If there is no catalog, only check that this broker could read one.
         if self.is_enabled() {
             self.catch_up(&mut sync).await?;
         } else if let Err(refusal) = self.name_servers.read(&map::Read::default()).await {
@@ -94,8 +92,6 @@ impl Catalog {
                 self.identity.name
             ));
         }
-        // Report a conflict if a local setting has changed since `mqadmin` exported and merged the settings
-        // (`join.own`).
         if self.membership() != CatalogMembership::Member
             && let Some(key) = may_block(|| first_changed_key(&join.own, &self.local_values()))
         {
@@ -130,8 +126,8 @@ impl Catalog {
             && self.local_settings().values.keys().all(is_user)
     }
 
-    /// Detects that the set's store was replaced by an empty one, or that the original store or a backup is back. Puts
-    /// the new value of the `wiped` flag into `sync.wiped`, for `propose_missing_entries` to send to the catalog.
+    /// Detects that the set's store was replaced by an empty one, or that the original store or a backup is back. Sets
+    /// `sync.wiped`, which `propose_missing_entries` sends to the catalog.
     pub(super) fn detect_replaced_store(&self, sync: &mut SyncState, content: &Content) {
         let set = &self.identity.name;
         let Ok(Some(entry)) = content.get::<SetEntry>(set) else {
@@ -139,8 +135,7 @@ impl Catalog {
         };
         let is_new_store = self.local_copy().version().is_none();
         if is_new_store && !self.has_had_messages() {
-            // The catalog lists the set, but the store is empty, so the store was replaced. That does not follow if the
-            // set is just joining, or is retired (out of use).
+            // An empty store of a listed set has replaced an earlier one, unless the set is just joining or is retired.
             if !sync.is_joining && entry.state != SetState::Retired && sync.wiped.is_none() {
                 tracing::warn!(
                     "the catalog knows {set}, but this store is empty: if the set had messages, check storePathRootDir \
@@ -154,8 +149,8 @@ impl Catalog {
                 .broker_set(set)
                 .is_none_or(|local| !local.wiped)
         {
-            // The catalog says `wiped`, but this store's copy does not. So the flag was raised while this set ran on
-            // another store. The original store is back, so clear the flag.
+            // The catalog says `wiped`, but this store's copy does not. So the flag was set while this set ran on
+            // another store, and the original store is back.
             sync.wiped.get_or_insert(false);
         }
     }
@@ -243,7 +238,6 @@ impl Catalog {
         outcome
     }
 
-    /// The file that a restore from a backup leaves in the store.
     pub(super) fn restore_marker(&self) -> PathBuf {
         self.config
             .get()
@@ -275,9 +269,9 @@ impl Catalog {
         self.remove_restore_marker()
     }
 
-    /// Removes the fence from a restored store. If the backup was taken at a standby, its local copy may have the fence
-    /// that was meant for the first site. A normal start clears the whole copy, but `--restore-archive` runs before
-    /// that, and so has to remove the fence itself.
+    /// Removes the fence from a restored store. A backup of a standby may contain the fence that was meant for the
+    /// first site. A normal start clears the whole local copy, but `--restore-archive` runs earlier, and so has to
+    /// remove the fence itself.
     pub(crate) fn drop_fence_if_restored(&self) -> Result<(), Refusal> {
         if !(self.log.catch_up.is_fenced() && self.restore_marker().exists()) {
             return Ok(());

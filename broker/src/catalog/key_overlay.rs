@@ -33,7 +33,7 @@ const OVERRIDES_HEADER: &str = "# The changes of `mqadmin cluster alter`, by the
     overridden here.\n";
 
 type ClusterKeys = BTreeMap<String, BrokerKeyEntry>;
-/// For each key that `broker alter` has overridden at this broker: the [`BrokerKeyEntry::at_ms`] of its catalog entry.
+/// Maps each overridden key to the [`BrokerKeyEntry::at_ms`] of its catalog entry.
 type Overrides = BTreeMap<String, i64>;
 
 pub(crate) struct KeyOverlay {
@@ -136,8 +136,8 @@ impl KeyOverlay {
             }
         })?;
         self.publish(&update);
-        // Make the change survive a restart. Record which broker keys it overrides. Also take its keys off
-        // `IgnoredKeys`, the risky saved values that an upgraded broker skips at startup.
+        // Make the change survive a restart: record which broker keys it overrides, and take its keys off
+        // `IgnoredKeys`, the saved values that an upgraded broker skips at startup.
         self.record_overrides(&mut overrides)
             .and_then(|()| IgnoredKeys::stop_ignoring(&self.config.to_arc(), requested))
             .map_err(|why| {

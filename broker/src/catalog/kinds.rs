@@ -82,9 +82,8 @@ impl Catalog {
         settings
     }
 
-    /// If this broker set's own entry has changed, bumps the topic table's version, which makes the broker register
-    /// with the name servers again. The set's state (such as draining) determines the topic permissions that it
-    /// registers.
+    /// Bumps the topic table's version if this set's own entry has changed, so that the broker registers again. The
+    /// set's state (such as draining) determines the topic permissions that it registers.
     fn apply_set(
         &self,
         name: &str,

@@ -1,8 +1,7 @@
-//! Decides whether this set applies the catalog that it has read from the leading name server. It applies only a
-//! catalog that continues the history of its local copy. Any other catalog could delete wanted settings or topics, or
-//! bring back deleted ones.
+//! Decides whether this set applies the leading name server's catalog. It applies only a catalog that continues the
+//! history of its local copy. Any other catalog could delete wanted settings or topics, or bring back deleted ones.
 //!
-//! Each update from the leader goes through `handle_update`, which reaches one of four verdicts:
+//! `handle_update` reaches one of four verdicts on each update:
 //!
 //! - `Member`: the catalog continues the local copy, and the set applies it.
 //! - `Outside`: the set's settings are not from this catalog, or are too old for it. `mqadmin cluster join` merges
@@ -86,7 +85,7 @@ impl Catalog {
         if !is_incremental {
             self.detect_replaced_store(sync, &content);
         }
-        // If a catalog exists (revision 0 means none), a set without settings joins it automatically.
+        // Revision 0 means that there is no catalog.
         if content.version.revision > 0 && self.may_join_automatically() {
             self.initialize_copy(&content, content.version.revision)?;
         }
@@ -120,8 +119,8 @@ impl Catalog {
                     .cloned()
                     .chain(self.local_copy().keys()),
             );
-            // `unapplied` now has every key of the catalog and of the local copy. Forget any pending entry that is in
-            // neither, such as a tombstone that was dropped when the catalog was rebuilt. Users are tracked separately.
+            // Forget any pending entry that is in neither the catalog nor the local copy, such as a tombstone that was
+            // dropped when the catalog was rebuilt. Users are tracked separately.
             let is_gone = |key: &String| {
                 !sync.unapplied.contains(key) && !matches!(Kind::split(key), Some((Kind::User, _)))
             };
@@ -154,8 +153,8 @@ impl Catalog {
         let is_ahead = |version: &Version| {
             version.id == leader_version.id && version.revision > leader_version.revision
         };
-        // The catalog keeps only a limited number of tombstones. The single `DroppedMarks` entry holds the revision of
-        // the newest tombstone that was dropped. A set whose copy is older can no longer learn of that deletion.
+        // The catalog keeps a limited number of tombstones, and `DroppedMarks` holds the revision of the newest one
+        // that was dropped. A set whose copy is older can no longer learn of that deletion.
         let dropped_tombstones = content.get::<DroppedMarks>("").ok().flatten();
         if leader_version.revision == 0 {
             MembershipVerdict::lost("lost the cluster's catalog")
@@ -212,8 +211,8 @@ impl Catalog {
         {
             tracing::warn!("{reason}");
         }
-        // The set has just joined, perhaps without the operator, since `minimq node` joins automatically. Log at
-        // warning level, to retract the earlier warning that told the operator to run `cluster join`.
+        // Retract the earlier warning that told the operator to run `cluster join`. The set may have joined without the
+        // operator, because `minimq node` joins automatically.
         if verdict.membership == CatalogMembership::Member
             && previous
                 .as_ref()
@@ -232,9 +231,8 @@ impl Catalog {
             CatalogMembership::Lost if self.wait_limit().is_some() => self.stop_waiting(sync.term),
             _ => {}
         }
-        // The phase decides whom the broker serves. An `Outside` set is restricted to administrators in two cases: it
-        // has not served clients yet (`Waiting`), or it has served with unverified settings (`Stale`) and this is its
-        // first verdict.
+        // An `Outside` set is restricted to administrators if it has not served clients yet (`Waiting`), or if it has
+        // served with unverified settings (`Stale`) and this is its first verdict.
         let previous_phase =
             catch_up.advance(sync.term, |phase| match (verdict.membership, phase) {
                 (CatalogMembership::NoCatalog | CatalogMembership::Member, _) => Phase::Current,

@@ -2,10 +2,9 @@
 //!
 //! The modules use these terms:
 //!
-//! - A set that has joined the catalog is a *member* of it. The *verdict* is the result of the last comparison of the
-//!   set's local copy with the name servers' catalog.
-//! - A master *proposes* edits to the leading name server, and *applies* the entries that it reads: it makes its tables
-//!   match them. An entry that cannot be fully applied stays *pending*, and is retried.
+//! - A set that has joined the catalog is a *member* of it.
+//! - A master *proposes* edits to the leading name server, and *applies* the entries that it reads by making its tables
+//!   match them.
 //! - A *term* is one run of catching up with the catalog and following it, and is unrelated to Raft's terms. A new one
 //!   begins when the broker starts, changes its role, or learns that there is a catalog.
 //! - `Content` is the catalog as read, `Edits` are changes to propose, and `Batch` collects changes of the tables. A
@@ -99,8 +98,7 @@ pub(crate) struct SyncState {
     /// Whether `mqadmin` has fetched this broker's settings to create a catalog, which will list this set. An empty
     /// store is then not taken as a sign that the set has lost an earlier store.
     is_joining: bool,
-    /// A new value for the `wiped` flag in this set's catalog entry, until it is proposed. The flag says that the set's
-    /// store was replaced by an empty one.
+    /// A new value for the `wiped` flag in this set's catalog entry, until it is proposed.
     wiped: Option<bool>,
 }
 
@@ -111,7 +109,7 @@ pub(crate) struct View {
     content: Arc<Content>,
     /// `None` until the leading name server or this broker's master has answered.
     verdict: Option<MembershipVerdict>,
-    /// The pending entries: for each key, why its entry is not fully applied.
+    /// For each pending key, why its entry is not fully applied.
     pending: BTreeMap<String, String>,
     sync_failure: Option<Failure>,
     /// Why this master's local changes to users could not be proposed.

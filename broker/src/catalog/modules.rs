@@ -66,8 +66,7 @@ impl Catalog {
         versions
     }
 
-    /// Fetches the missing modules each time the catalog has been applied, and retries after failures. Records the last
-    /// error for status reports. Never returns.
+    /// Fetches the missing modules each time the catalog has been applied, and retries after failures. Never returns.
     pub(super) async fn run_module_fetcher(&self) {
         let mut catalog_applied = self.watch_rounds();
         loop {
@@ -126,7 +125,7 @@ impl Catalog {
             None => self.download(&version, brokers).await?,
         };
         version.deployed_timestamp = self.clock.now_ms();
-        // Store the module only if the catalog still lists it: the version may have been deleted during the download.
+        // The version may have been deleted from the catalog during the download.
         let plan = |version: &FilterVersion| match self.local_copy().get::<FilterEntry>(name) {
             Some(entry) if entry.hash == version.hash => Ok(self.plan_local_deployment(version)),
             _ => Ok(DeploymentPlan::NotNeeded),

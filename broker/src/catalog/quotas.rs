@@ -1,5 +1,5 @@
-//! Keeps this broker's table of account quotas in step with the catalog. An account's quota is a set of attributes,
-//! such as `send.rate=1000`. Topic and group quotas are not handled here: they are attributes of the topic or group.
+//! Applies and changes the quotas of accounts, which are attributes such as `send.rate=1000`. Topic and group quotas
+//! are attributes of the topic or group instead.
 
 use minimq_protocol::body::Attributes;
 use minimq_protocol::internal::attributes::Owner;
