@@ -21,7 +21,6 @@ use crate::services::Broker;
 
 /// Interval of the journal task, which writes offset commits in batches.
 const JOURNAL_TICK: Duration = Duration::from_millis(100);
-/// Interval of the periodic scans, such as those for silent clients and for consumer lag.
 const SCAN_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Boxed, so that the code that spawns a task is compiled only once.
@@ -184,7 +183,7 @@ async fn expire_clients_and_leftovers(broker: Arc<Broker>) {
         let now_ms = broker.clock.now_ms();
         broker.locking.free_expired_locks();
         broker.quotas.forget_removed();
-        // A former master may still have statistics of topics that the current master has deleted, so remove them.
+        // A former master may still have statistics of topics that the current master has deleted.
         if broker.config.get().broker.auto_delete_unused_stats {
             let exists = |topic: &str| {
                 broker.topics.contains(topic) || !broker.store.queues().of_topic(topic).is_empty()
@@ -216,7 +215,7 @@ async fn expire_filter_servers(broker: Arc<Broker>) {
 /// Periodically removes lagging slaves from the in-sync set, and saves that set.
 ///
 /// After a restart, the store hides the messages above the saved high watermark until slaves confirm them. This task
-/// wakes the long polls when these messages become visible.
+/// then wakes the long polls.
 async fn watch_slaves(broker: Arc<Broker>) {
     let mut hides_messages = broker.store.hides_messages();
     loop {
@@ -232,7 +231,6 @@ async fn watch_slaves(broker: Arc<Broker>) {
         broker.replication.report_in_sync_change();
         // Tell the health check whether this broker has been able to store messages since it started.
         broker.update_has_worked();
-        // The hidden messages have just become visible.
         if std::mem::replace(&mut hides_messages, broker.store.hides_messages()) && !hides_messages
         {
             broker.pulls.resume_all_polls();

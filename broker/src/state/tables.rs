@@ -29,7 +29,7 @@ use super::seeks::Seeks;
 use super::skips::Skips;
 use super::topics::TopicTable;
 
-/// The tables. Services read them, and change them through the journal.
+/// Services read these tables, and change them through the journal.
 #[derive(Debug)]
 pub(crate) struct Tables {
     pub(crate) catalog: Arc<CatalogCopy>,
@@ -276,9 +276,8 @@ impl Tables {
             .chain(self.timers.changes())
     }
 
-    /// Calls `read` with a group's POP state in a queue. Returns `None` if there is no such state, or if it is stale.
-    /// It is stale once a pull consumer or a reset has moved the consumer offset away from the lowest unacknowledged
-    /// offset.
+    /// Calls `read` with a group's POP state in a queue. Returns `None` if there is no such state, or if it is stale
+    /// because a pull consumer or a reset has moved the consumer offset away from the lowest unacknowledged offset.
     pub(crate) fn with_in_flight_queue<R>(
         &self,
         (group, topic): (&str, &str),
@@ -303,8 +302,7 @@ impl Tables {
         })
     }
 
-    /// Replaces the content of these tables with that of `other`. Each table is swapped as a whole, so readers never
-    /// find one half built.
+    /// Swaps each table as a whole, so that readers never find one half built.
     pub(crate) fn replace(&self, other: &Self) {
         // Swap the deployed filters first, so that no topic is served without them.
         self.deployed.swap(&other.deployed);
@@ -331,8 +329,8 @@ impl Tables {
 
     /// Replaces the consumer offsets with those from a file, or from a master that keeps no journal.
     ///
-    /// Also clears `ended_transactions`. It identifies half messages by their queue offsets, which may belong to other
-    /// messages on the broker that wrote the new consumer offsets. Nothing is lost, because each ended transaction also
+    /// Also clears `ended_transactions`, because it identifies half messages by queue offset, and those offsets may
+    /// belong to other messages on the broker that wrote `table`. Nothing is lost, because each ended transaction also
     /// has an op message in the log.
     pub(crate) fn replace_offsets(&self, table: ConsumerOffsetWrapper) {
         self.offsets.replace_with(&OffsetTable::from_wrapper(table));

@@ -9,7 +9,7 @@ use minimq_protocol::name;
 
 use super::{Item, Kind, MessageType, PullProgress, Puts, Sizes, Stats};
 
-/// Maximum number of entries in a cache. A full cache is cleared.
+/// A cache that reaches this size is cleared.
 const MAX_ENTRIES: usize = 4000;
 
 #[derive(Debug)]
@@ -56,8 +56,7 @@ pub struct PutCache {
 }
 
 impl PutCache {
-    /// Counts stored messages of which only the number and total size are known. They count as unordered messages of
-    /// the average size.
+    /// Counts stored messages as unordered messages of their average size.
     pub fn count(&mut self, stats: &Stats, stored: &Stored<'_>) {
         let mut sizes = Sizes::default();
         let average = stored.bytes / stored.count.max(1);
@@ -101,7 +100,7 @@ impl PutCache {
     }
 }
 
-/// A summary of consecutive messages stored in one queue: only their number and total size.
+/// The number and total size of consecutive messages stored in one queue.
 #[derive(Debug, Clone, Copy)]
 pub struct Stored<'a> {
     /// The topic under which the messages are stored.
@@ -125,7 +124,7 @@ pub struct StoredMessages<'a> {
     pub queue_id: i32,
     /// The number of send requests.
     pub calls: i64,
-    /// Whether they have a sharding key.
+    /// Whether the messages have a sharding key.
     pub ordered: bool,
     /// The histogram of the messages' sizes.
     pub sizes: Sizes,

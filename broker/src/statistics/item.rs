@@ -1,5 +1,5 @@
-//! One counter of the broker's statistics, such as the messages sent to a topic. Its running totals are sampled
-//! periodically, and the samples give the sum, rate and average over the last minute, hour and day.
+//! One counter, such as the messages sent to a topic. Periodic samples of its totals give the sum, rate and average
+//! over the last minute, hour and day.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicI64, Ordering};

@@ -2,10 +2,9 @@
 //! RocketMQ 4.9.8), and the store's rates and latencies ([`StoreFigures`]).
 //!
 //! Counters ([`Item`]) are atomics, and the messages of one socket read are counted together. Each connection caches
-//! its counters ([`PutCache`], [`GetCache`]), so a key is looked up under a lock only when it is new to the connection.
+//! its counters ([`PutCache`], [`GetCache`]).
 //!
-//! As in RocketMQ, a *put* stores messages and a *get* reads them for a consumer. A counter keeps a sum and a number of
-//! events, which `add(value, times)` increases.
+//! As in RocketMQ, a *put* stores messages and a *get* reads them for a consumer.
 
 mod cache;
 mod item;
@@ -36,8 +35,7 @@ pub use transactions::{Ending, FINISH_ENDS_S, Transactions};
 
 /// Group under which delayed messages are counted when they are delivered.
 const SCHEDULE_GROUP: &str = "SCHEDULE_CONSUMER";
-/// Maximum number of keys, such as topic names, in one table of counters. All further keys share a counter that is not
-/// reported.
+/// Maximum number of keys, such as topic names, in one table of counters.
 const MAX_KEYS: usize = 500_000;
 
 macro_rules! kinds {
@@ -55,15 +53,15 @@ macro_rules! kinds {
 kinds! {
     /// Messages stored, by topic.
     TopicPutNums = "TOPIC_PUT_NUMS",
-    /// Their bytes.
+    /// Bytes stored, by topic.
     TopicPutSize = "TOPIC_PUT_SIZE",
     /// Messages sent to consumers, by `topic@group`.
     GroupGetNums = "GROUP_GET_NUMS",
-    /// Their bytes.
+    /// Bytes sent to consumers, by `topic@group`.
     GroupGetSize = "GROUP_GET_SIZE",
     /// Messages that consumers sent back, by `topic@group`.
     SendBackNums = "SNDBCK_PUT_NUMS",
-    /// Messages that became dead letters, by `topic@group`; 5.x has this name.
+    /// Messages that became dead letters, by `topic@group`. The name is from RocketMQ 5.x.
     DeadLetters = "SNDBCK2DLQ_TIMES",
     /// Messages stored, by cluster.
     BrokerPutNums = "BROKER_PUT_NUMS",
@@ -73,11 +71,11 @@ kinds! {
     GroupGetLatency = "GROUP_GET_LATENCY",
     /// Delayed messages stored, by `topic@queueId`.
     QueuePutNums = "QUEUE_PUT_NUMS",
-    /// Their bytes.
+    /// Bytes of delayed messages stored, by `topic@queueId`.
     QueuePutSize = "QUEUE_PUT_SIZE",
     /// Delayed messages delivered, by `topic@queueId@group`.
     QueueGetNums = "QUEUE_GET_NUMS",
-    /// Their bytes.
+    /// Bytes of delayed messages delivered, by `topic@queueId@group`.
     QueueGetSize = "QUEUE_GET_SIZE",
 }
 
@@ -235,7 +233,6 @@ impl Stats {
         }
     }
 
-    /// Counts messages that are added to the queue of a delay level.
     fn count_if_delayed(&self, topic: &str, queue_id: i32, count: i64, bytes: i64) {
         if topic != name::SCHEDULE_TOPIC {
             return;

@@ -11,15 +11,14 @@ use crate::base::Mutex;
 
 #[derive(Debug, Default)]
 pub(crate) struct PullProgress {
-    /// Where the next pull starts.
     next: AtomicI64,
     dropped: Mutex<DroppedRuns>,
 }
 
 /// The queue offsets of at most two runs of consecutive dropped messages. Other runs are forgotten.
 ///
-/// For example, the group has committed offset 10, the filter drops 10..50, delivers 50, and drops 51..90. Until
-/// message 50 is committed, the lag must skip 10..50, and afterwards 51..90.
+/// For example, the group has committed offset 10, and the filter drops 10..50, keeps 50, and drops 51..90. The lag
+/// must skip 10..50 until the group commits past message 50, and 51..90 afterwards.
 #[derive(Debug, Default)]
 struct DroppedRuns {
     latest: Range<i64>,
@@ -45,8 +44,7 @@ impl PullProgress {
         self.set_next(offsets.end);
     }
 
-    /// Records that the filter has dropped `offsets`, which extend the latest run or start a new one. `committed` is
-    /// the group's committed offset.
+    /// Extends the latest run with `offsets`, or starts a new run. `committed` is the group's committed offset.
     pub(crate) fn record_dropped(&self, offsets: Range<i64>, committed: i64) {
         let mut runs = self.dropped.lock();
         if offsets.start == runs.latest.end {

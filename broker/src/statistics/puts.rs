@@ -13,7 +13,7 @@ const BUCKETS: usize = SIZE_ENDS.len() + 1;
 pub enum MessageType {
     /// A plain message.
     Normal,
-    /// To be consumed in order with those of the same sharding key.
+    /// Consumed in order with the other messages of its sharding key.
     Fifo,
     /// Delivered later.
     Delay,

@@ -1,5 +1,4 @@
-//! The background task that samples the statistics counters, from which the rates over the last minute, hour and day
-//! are computed.
+//! The background task that samples the counters.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -10,7 +9,6 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Period, Stats};
 
-/// Sampling interval of the last-minute statistics.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
 /// The last-hour statistics take every 60th sample: one in 10 minutes.
 const HOUR_STRIDE: u64 = 60;

@@ -1,4 +1,4 @@
-//! Samples how long the stages of handling sends take: parse, append, build the answers, and write them. The unit is
+//! Samples how long each stage of a send takes: parsing, appending, building the answers, and writing them. The unit is
 //! one socket read, which may contain many sends. Each connection times one read in [`TIME_ONE_IN`]. The sums appear in
 //! the broker's runtime stats as `send.…`.
 
@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::time::Instant;
 
-/// One in this many reads is timed, so that the cost for each message is negligible.
+/// Only one in this many reads is timed, to keep the cost per message negligible.
 const TIME_ONE_IN: u32 = 32;
 
 /// Sums over the reads that were timed.

@@ -258,7 +258,6 @@ impl StoreFigures {
         let minute = history.last_minute.as_ref()?;
         let mut text = String::new();
         for ((_, bucket), count) in COARSE_BUCKETS.iter().zip(minute.coarse) {
-            // Writing to a string does not fail.
             let _ = write!(text, "{bucket}:{count} ");
         }
         Some(text)

@@ -1,4 +1,4 @@
-//! A concurrent map of statistics counters by name, such as a topic, with a bounded number of names.
+//! A concurrent map of counters, with a bounded number of names.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -16,8 +16,8 @@ pub struct Table<T> {
 }
 
 impl<T: Default> Table<T> {
-    /// Returns the counters for `name`, creating them if needed. If the map is full, a new name gets the shared
-    /// overflow counters.
+    /// Returns the counters for `name`, creating them if needed. If the map is full, a new name gets the overflow
+    /// counters.
     pub fn of(&self, name: &str) -> Arc<T> {
         if let Some(counters) = self.by_name.read().get(name) {
             return counters.clone();

@@ -1,5 +1,5 @@
-//! Per-topic transaction metrics: how many transactions are open, and how the others ended (`BrokerMetricsManager` of
-//! RocketMQ 5.3.3). A transaction starts when its half message is stored.
+//! Per-topic transaction metrics (`BrokerMetricsManager` of RocketMQ 5.3.3). A transaction starts when its half message
+//! is stored.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
@@ -35,8 +35,8 @@ impl Transactions {
         self.open.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Records the end of a transaction that started `age_ms` ago. `was_counted_open` is false if it started before
-    /// this broker did, and so is not part of the open count.
+    /// Records the end of a transaction that started `age_ms` ago. `was_counted_open` is false if the transaction
+    /// started before this broker did.
     pub fn ended(&self, ending: Ending, age_ms: i64, was_counted_open: bool) {
         if was_counted_open {
             self.open.fetch_sub(1, Ordering::Relaxed);

@@ -2,14 +2,14 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// A round-robin counter, shared by all producer groups.
+/// One counter, shared by all producer groups.
 #[derive(Debug, Default)]
 pub struct Asker {
     counter: AtomicUsize,
 }
 
 impl Asker {
-    /// Returns the counter and increments it. The caller takes it modulo the number of producers.
+    /// The caller takes the result modulo the number of producers.
     pub(crate) fn next_index(&self) -> usize {
         self.counter.fetch_add(1, Ordering::Relaxed)
     }

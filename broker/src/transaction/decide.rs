@@ -1,4 +1,4 @@
-//! Decides what a round of transaction checks does with one half message. The parent module defines the terms.
+//! Decides what a round of transaction checks does with one half message.
 
 use minimq_protocol::message::MessageView;
 use minimq_protocol::properties::name as property;
@@ -10,7 +10,7 @@ pub(super) struct RoundRules {
     /// When the round started.
     pub(super) start_ms: i64,
     pub(super) now_ms: i64,
-    /// The default immunity time, during which a new transaction is not checked.
+    /// The default immunity time.
     pub(super) immunity_ms: i64,
     /// The number of checks after which a message is discarded.
     pub(super) max_checks: i64,
@@ -32,9 +32,9 @@ pub(super) struct HalfMessageInfo {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Decision {
-    /// Discard it, because it is too old or its producer was asked too often.
+    /// The message is too old, or its producer was asked too often.
     Discard,
-    /// Requeue the message (copy it to the end of the queue), and ask its producer.
+    /// Requeue the message, and ask its producer.
     AskProducer,
     /// Requeue the message without asking, because it is not due for a check yet.
     Requeue,
