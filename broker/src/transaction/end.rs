@@ -1,5 +1,5 @@
-//! Ends transactions, by commit or rollback (`EndTransactionProcessor` of RocketMQ 4.9.8). Ending a transaction appends
-//! an op message, and a commit also appends the real message.
+//! Commits and rolls back transactions (`EndTransactionProcessor` of RocketMQ 4.9.8). Both append an op message, and a
+//! commit also appends the real message.
 //!
 //! Only the first commit or rollback of a transaction takes effect. A later one is a *repeated end*, and is refused if
 //! it contradicts the first. The tables record only that a transaction has ended, not how. To find out how, the broker
@@ -56,7 +56,6 @@ pub(crate) enum EndOutcome {
     Repeated(RepeatedEnd),
 }
 
-/// A commit or rollback of a transaction that has already ended.
 pub(crate) struct RepeatedEnd {
     half: MessageView,
     commit: bool,
@@ -74,7 +73,7 @@ impl Transactions {
             .map_or_else(|| read_half_message(self, log_offset), Ok)
     }
 
-    /// Commits or rolls back a transaction. Blocks this thread if the log has to wait for its next file.
+    /// Blocks this thread if the log has to wait for its next file.
     pub(crate) fn end(
         &self,
         header: &EndTransactionRequest<'_>,
@@ -116,8 +115,7 @@ fn plan(
     };
     let log_offset = header.commit_log_offset;
     let queue_offset = header.tran_state_table_offset;
-    // If retention has deleted the original half message, use its current copy. The request's offsets cannot match that
-    // copy, so they are not compared.
+    // The request's offsets cannot match a copy of the half message, so they are compared only with the original.
     let copy = half::find_copy_of_deleted_half(transactions, log_offset, queue_offset)?;
     let is_copy = copy.is_some();
     let half = copy.map_or_else(|| read_half_message(transactions, log_offset), Ok)?;
@@ -149,9 +147,9 @@ fn plan(
     Ok(Some(end))
 }
 
-/// Whether the request's message id matches this half message. The offsets alone are not enough: after a failover that
-/// lost messages, another half message may have the same offsets. A gRPC client must send the message's unique key. A
-/// remoting client may also send no id, or the id that encodes the log offset.
+/// The offsets alone do not identify a half message, because another one may have the same offsets after a failover
+/// that lost messages. A gRPC client must send the message's unique key. A remoting client may also send no id, or the
+/// id that encodes the log offset.
 fn matches_id(half: &MessageView, log_offset: i64, id: &str, is_grpc_client: bool) -> bool {
     match half.unique_key() {
         Some(key) if key == id => true,
@@ -173,7 +171,6 @@ fn rollback_key(original_offset: i64) -> String {
     format!("rollback-{original_offset}")
 }
 
-/// The properties of a rollback's op message. `original_offset` is the queue offset of the first half message.
 pub(super) fn rollback_properties(original_offset: i64) -> PropertiesBuf {
     let mut properties = half::op_properties();
     properties.push(property::KEYS, &rollback_key(original_offset));
@@ -280,7 +277,6 @@ impl EndPlan {
         }
     }
 
-    /// Appends the records that end the transaction, unless it has already ended.
     fn store(&self, transactions: &Transactions, config: &BrokerConfig) -> Result<Stored, Refusal> {
         let original_offset = first_half_offset(&self.half);
         let body = self.half.queue_offset().to_string();
@@ -314,8 +310,7 @@ impl EndPlan {
             && !duplicates
                 .as_ref()
                 .is_some_and(|duplicates| duplicates.has_committed);
-        // A message to deliver forms one batch with the op message, so the store accepts both or neither. Without such
-        // a message, only the op message is appended.
+        // A message to deliver forms one batch with the op message, so the store accepts both or neither.
         let op = AppendMessage {
             joins_previous: delivers,
             ..op

@@ -1,5 +1,4 @@
-//! Builds, finds and appends op messages and copies of half messages. The parent module explains the copies, and
-//! `original_offset`, which identifies a transaction.
+//! Builds, finds and appends op messages and copies of half messages.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -28,7 +27,6 @@ const DISPATCH_WAIT: Duration = Duration::from_secs(2);
 const OP_TAG: &str = "d";
 /// A property of a half message's copy: the transaction's start time, if that differs from the message's born time.
 pub(crate) const STARTED_MS_PROPERTY: &str = "TRANSACTION_BEGUN_MS";
-/// How many messages are read from a queue at once.
 pub(super) const BATCH: usize = 32;
 
 pub(super) fn numeric_property(properties: Properties<'_>, name: &str) -> Option<i64> {
@@ -41,8 +39,7 @@ pub(crate) fn real_queue<'m>(properties: Properties<'m>) -> Option<(&'m str, i32
     Some((topic, properties.get(property::REAL_QID)?.parse().ok()?))
 }
 
-/// Builds the op message that ends a transaction. `body` is the queue offset, as text, of the half message (original or
-/// copy) to mark as done.
+/// `body` is the queue offset, as text, of the half message (original or copy) to mark as done.
 pub(super) fn op_message<'m>(
     transactions: &Transactions,
     original_offset: i64,
@@ -68,7 +65,7 @@ pub(super) fn op_properties() -> PropertiesBuf {
     properties
 }
 
-/// The queue offset of the half message that `op` marks as done. `None` if the record is no op message.
+/// The queue offset of the half message that `op` marks as done. `None` if the record is not an op message.
 pub(super) fn half_offset_marked_by(op: &MessageView) -> Option<i64> {
     if op.tags() != Some(OP_TAG) {
         return None;
@@ -115,8 +112,8 @@ pub(super) fn find_copy_of_deleted_half(
     };
     let store = &transactions.store;
     let waiting = queue.waiting_offsets(transactions.log.tables());
-    // The start of `waiting` can pass a half message once its copy is in the log, but the end covers that copy only
-    // when it is dispatched. So also search the offsets that are not dispatched yet.
+    // Once a half message's copy is in the log, `waiting` may start after the half message. But `waiting` includes the
+    // copy only when it is dispatched, so also search the offsets that are not dispatched yet.
     let next_offset = store
         .log_store()
         .next_queue_offset(name::TRANS_HALF_TOPIC, QUEUE);
@@ -138,7 +135,6 @@ pub(super) fn find_copy_of_deleted_half(
     })
 }
 
-/// Searches these queue offsets for a copy of a transaction's half message.
 fn find_copy(
     queue: &WaitQueue<'_>,
     offsets: Range<i64>,
@@ -157,7 +153,6 @@ fn find_copy(
 }
 
 impl Transactions {
-    /// Appends a copy of a half message, unless its topic was deleted.
     pub(super) fn append_half_copy(
         &self,
         disk_allowance: DiskAllowance,

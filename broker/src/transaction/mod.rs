@@ -54,7 +54,6 @@ pub(crate) struct Transactions {
     pub(crate) waiting: Arc<Waiting>,
     pub(crate) producers: Arc<dyn Producers>,
     pub(crate) repeats: Arc<dyn CommitDedup>,
-    /// The open transactions that cannot be checked, because no producer of their group is reachable.
     pub(crate) unasked: Mutex<unasked::UnreachableGroups>,
     pub(crate) stopping: CancellationToken,
 }
@@ -81,8 +80,7 @@ pub(crate) trait Producers: Send + Sync {
     /// Whether any connected producer may be asked about this half message.
     fn can_be_asked(&self, half: &MessageView) -> bool;
 
-    /// Asks one producer of the message's group for the transaction's outcome. A copy of `half` was appended for this
-    /// check: `copy` is its position, and `properties` are its properties. If no producer can be reached, the next
-    /// check round asks again.
+    /// Asks one producer of the message's group for the transaction's outcome. `copy` and `properties` describe the
+    /// copy of `half` that was appended for this check. If no producer can be reached, the next round asks again.
     fn ask(&self, half: &MessageView, properties: &PropertiesBuf, copy: &AppendResult);
 }

@@ -45,7 +45,6 @@ use super::{Transactions, half};
 
 /// Time limit of a round. The next round continues where it stopped.
 const MAX_ROUND_TIME: Duration = Duration::from_secs(60);
-/// Pause after a round that only moves messages.
 const PAUSE_AFTER_MOVE: Duration = Duration::from_millis(100);
 
 struct Round {
@@ -84,8 +83,6 @@ impl Transactions {
         loop {
             let period = self.config.get().broker.transaction_check_interval.max(100) as u64;
             let next_check = Duration::from_millis(period).saturating_sub(last_check.elapsed());
-            // Run a normal round when it is due, or a move-only round when half messages keep a log file from being
-            // deleted.
             let moves_below = tokio::select! {
                 biased;
                 () = self.stopping.cancelled() => return,
@@ -279,7 +276,6 @@ impl Round {
             return ScanControl::Continue;
         }
         if is_target_topic_deleted(message, &self.transactions.store) {
-            // The topic was deleted, so roll the transaction back.
             let disk_allowance = self
                 .transactions
                 .waiting
@@ -327,8 +323,8 @@ impl Round {
                 return ScanControl::Continue;
             }
         }
-        // Recreate the message's topic if a failover has lost it. That is done only for messages that a former master
-        // stored, so it cannot be left until this master has replaced the message with a copy.
+        // A topic lost in a failover is recreated only for messages that a former master stored. So it must be
+        // recreated now, before this master replaces the message with its own copy.
         if let Some((topic, queue_id)) = half::real_queue(message.properties()) {
             self.transactions
                 .metadata
@@ -378,8 +374,8 @@ impl Round {
         let started_ms = half::started_ms(message);
         let mut added = added.to_vec();
         let started_text = started_ms.to_string();
-        // The copy gets a new store time. If the transaction's start was taken from the old store time, because the
-        // producer's clock is ahead, a property preserves that start.
+        // The copy gets a new store time. If the producer's clock is ahead, the transaction's start was taken from the
+        // old store time, so a property must preserve it.
         //
         // An existing value is always overwritten, because the producer may have forwarded it from a consumed message.
         if started_ms != message.born_timestamp()
@@ -463,7 +459,6 @@ impl Round {
         }
     }
 
-    /// Requeues a message with `checks` as its check count. `ask_producers` sends the check later.
     fn requeue_for_check(&mut self, message: &MessageView, checks: i64) -> ScanControl {
         let added = [(property::TRANSACTION_CHECK_TIMES, &*checks.to_string())];
         match self.append_copy(message, name::TRANS_HALF_TOPIC, &added) {
@@ -517,8 +512,7 @@ impl Round {
         if self.next_half != half_before {
             offsets.commit(group, name::TRANS_HALF_TOPIC, QUEUE, self.next_half);
         }
-        // The next round must reread the op messages, starting with the first whose half message has not been scanned
-        // yet.
+        // The next round must reread the op messages from the first one whose half message has not been scanned yet.
         let first_needed = self
             .ops
             .iter()

@@ -1,6 +1,5 @@
-//! Counts, for operators, the open transactions whose outcome the broker cannot ask for, because no producer of their
-//! group is reachable. Each round of checks scans the queue of half messages, and copies such a transaction's message
-//! to the end of that queue, for a later round.
+//! Counts, for operators, the open transactions that cannot be checked, because no producer of their group is
+//! reachable.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +7,7 @@ use std::collections::BTreeMap;
 const MAX_GROUPS: usize = 100;
 const MAX_NAME_LEN: usize = 255;
 
-/// For each producer group: the number of such transactions, and the queue offset of the newest copy.
+/// For each producer group: the number of such transactions, and the queue offset of the newest requeued copy.
 #[derive(Default)]
 pub(crate) struct UnreachableGroups(BTreeMap<String, (usize, i64)>);
 

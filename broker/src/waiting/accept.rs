@@ -73,8 +73,7 @@ pub(crate) fn refuse_timer(
     }
 }
 
-/// How long a transaction may stay open: the commit log's retention time or the maximum timer delay, whichever is
-/// longer.
+/// How long a transaction may stay open.
 pub(crate) fn max_transaction_ms(config: &BrokerConfig) -> i64 {
     let retention_s = config.store.file_reserved_time.saturating_mul(3_600);
     retention_s

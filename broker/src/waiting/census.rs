@@ -32,8 +32,7 @@ pub(crate) struct Census {
 }
 
 impl Census {
-    /// Counts one message in the item for its kind and topic. `ends_ms` is when the message stops waiting, and the item
-    /// keeps the latest such time.
+    /// `ends_ms` is when the message stops waiting.
     fn add(&mut self, kind: RemainsKind, topic: Option<String>, ends_ms: Option<i64>) {
         let item = self
             .items

@@ -1,6 +1,5 @@
 //! Copies timers and delayed messages to their topics when they are due, or to the end of the log when their file is to
-//! be deleted. Each copy carries an `Origin`, the queue position of the original. So one append both stores the copy
-//! and marks the original as finished.
+//! be deleted. Each copy carries an `Origin`, so one append both stores the copy and marks the original as finished.
 //!
 //! Throughout this file, the argument `level` is a delayed message's delay level, and `None` for a timer.
 
@@ -73,8 +72,8 @@ impl Waiting {
         // Read the records before locking the journal.
         let (mut pending, mut dropped) = self.read_for_copying(queue, timers, level, target)?;
         let mut writer = self.log.journal.writer()?;
-        // Since the messages were read, they may have been recalled or been delivered by another master, or their topic
-        // may have been deleted.
+        // Since the messages were read, they may have been recalled, another master may have delivered them, or their
+        // topic may have been deleted.
         pending.retain(|copy| !is_done(level, copy.timer, self.log.tables()));
         let is_deleted =
             |copy: &mut PendingCopy<'_>| is_target_topic_deleted(&copy.message.record, &self.store);
@@ -172,7 +171,7 @@ impl Waiting {
         Ok((pending, dropped))
     }
 
-    /// Builds the copy for the real topic. The `added` properties are omitted if they do not fit.
+    /// The `added` properties are omitted if they do not fit.
     fn build_topic_copy<'m>(
         &self,
         message: &'m WaitingRecord,
@@ -198,9 +197,8 @@ impl Waiting {
         }
     }
 
-    /// Builds the copy for the end of the log. If `moved_properties` do not fit, the copy keeps the original
-    /// properties. A delayed message then has no due time, so it rejoins its level's queue and waits for the whole
-    /// delay again.
+    /// If `moved_properties` do not fit, the copy keeps the original properties. A delayed message then has no due
+    /// time, so it rejoins its level's queue and waits for the whole delay again.
     fn build_moved_copy<'m>(
         &self,
         level: Option<i32>,
@@ -241,8 +239,8 @@ fn is_done(level: Option<i32>, timer: &Timer, tables: &Tables) -> bool {
     }
 }
 
-/// The properties of a message that is moved to the end of the log. A delayed message gets its due time as a property,
-/// and so becomes a timer. For a timer, the move counter `TIMER_ROLL_TIMES` is incremented.
+/// A delayed message gets its due time as a property, and so becomes a timer. A timer counts its moves in
+/// `TIMER_ROLL_TIMES`.
 fn properties_for_move(level: Option<i32>, timer: &Timer, record: &MessageView) -> PropertiesBuf {
     let properties = record.properties();
     if level.is_some() {

@@ -1,8 +1,8 @@
 //! Delivers delayed messages. Each delay level is a fixed delay with its own internal queue, so its messages become due
 //! in queue order.
 //!
-//! If retention wants to delete the log file of a message that is not due yet, the message is *moved*: it is copied to
-//! the end of the log, and waits there as a timer instead of in its level's queue.
+//! If retention wants to delete the log file of a message that is not due yet, the message is moved, and then waits as
+//! a timer.
 
 use crate::base::Refusal;
 
@@ -29,7 +29,7 @@ impl Waiting {
             return Ok(None);
         }
         let batch_end = offsets.end.min(offsets.start + BATCH_SIZE);
-        // Retention wants to delete the log below this offset. `None` (nothing to delete) compares below every `Some`.
+        // `None` means that retention has nothing to delete, and compares below every `Some`.
         let relocate_below = self.moves_below();
         let delay_ms = self.delay_levels.delay_ms(level).unwrap_or(0);
         let max_delay_ms = delay_ms.saturating_add(MAX_CLOCK_SKEW_MS);

@@ -57,7 +57,8 @@ impl Waiting {
         // The previous page has cached its remaining matches. They are used only if both of these hold:
         //
         // - More than a page is left. The cache may be truncated, so its end need not be the end of the listing.
-        // - No timer on this page is finished. Such a timer may have been moved, and now wait at another offset.
+        // - No timer on this page is finished. A finished timer may have been moved, and may now wait at another
+        //   offset.
         let is_cache_usable = |remaining: &BTreeSet<Timer>| {
             remaining.len() > max
                 && !remaining
@@ -89,8 +90,7 @@ impl Waiting {
         Ok(build_page(messages, Some(after)))
     }
 
-    /// The topic's earliest waiting timers after the cursor. Only timers with `key` as their id or among their keys
-    /// count.
+    /// The topic's earliest waiting timers after the cursor that have `key` as their id or among their keys.
     fn find_with_key(&self, key: &str, cursor: &PageCursor) -> Result<BTreeSet<Timer>, Refusal> {
         let finished = &self.log.tables().timers;
         let mut matches = BTreeSet::new();
@@ -197,7 +197,7 @@ fn sort_key(message: &WaitingMessage) -> (i64, i64) {
     (message.due_timestamp, message.timer_offset)
 }
 
-/// Builds a response. `last` is the due time and offset after which the next page begins, or `None` on the last page.
+/// `last` is the due time and offset after which the next page begins, or `None` on the last page.
 fn build_page(messages: Vec<WaitingMessage>, last: Option<(i64, i64)>) -> WaitingMessageList {
     WaitingMessageList {
         last_offset: last.map(|(_, offset)| offset),

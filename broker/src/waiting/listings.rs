@@ -1,5 +1,5 @@
 //! Pagination for admin requests that list timers by due time. A *listing* is a series of such requests, one for each
-//! page. Its remaining timers are cached between the requests. Otherwise each page would read all earlier timers again.
+//! page. Its remaining timers are cached between the requests, so that a page need not read all earlier timers again.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -54,9 +54,9 @@ impl<T> ListingCache<T> {
 }
 
 impl ListingCache<Schedule> {
-    /// Produces one page: passes the timers after `page.after` to `ends_page`, in order, until it returns true. Returns
-    /// that timer's (due time, queue offset) as the cursor of the next page, or `None` if the timers run out.
-    /// `full_schedule` supplies all timers if the listing is not cached.
+    /// Passes the timers after `page.after` to `ends_page`, in order, until it returns true. Returns the last timer's
+    /// (due time, queue offset) as the cursor of the next page, or `None` if the timers run out. `full_schedule`
+    /// supplies all timers if the listing is not cached.
     pub(super) fn visit_page(
         &self,
         page: PageCursor,

@@ -2,8 +2,7 @@
 //! all of them:
 //!
 //! - Neither retention nor the cleaning of a full disk deletes a waiting message. Master and slaves keep its commit log
-//!   file until the master has *moved* the message: copied it to the end of the log. Disk space is reserved for these
-//!   copies.
+//!   file until the master has moved the message. Disk space is reserved for these moves.
 //! - A message is never delivered early, even if it was stored under a different or wrong clock.
 //! - A message is dropped if its topic is deleted, and never reaches a later topic of that name.
 //!
@@ -91,8 +90,8 @@ impl WaitingState {
             .map(|(why, _)| why.clone())
     }
 
-    /// Records the outcome of an attempt; a transient failure counts as a success. In a series of failures, only the
-    /// first is logged. When the series ends, its length is logged.
+    /// A transient failure counts as a success. Only the first of a series of failures is logged, and the length of the
+    /// series is logged when it ends.
     pub(crate) fn record_outcome(&self, work: Work, failure: Option<&Refusal>) {
         let Some(refusal) = failure.filter(|refusal| !refusal.is_transient()) else {
             if let Some((problem, count)) = self.problems.lock().remove(&work) {
