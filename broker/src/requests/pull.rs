@@ -1,6 +1,5 @@
 //! The main path of a pull: validate the request into a `PullPlan`, decide its outcome, respond. This code runs on the
-//! connection's task, so it reads only messages that are in memory. A pull that has to wait is handed to
-//! `consume::pull`, which answers it later.
+//! connection's task, so it reads only from memory. `consume::pull` answers the pulls that have to wait.
 
 use std::time::Duration;
 
@@ -77,7 +76,6 @@ fn decide(
     if must_withhold_messages(cx, plan) {
         return Outcome::Withheld;
     }
-    // `redirect` is set if the consumer has to continue at an offset other than the requested one.
     if let Some(Redirect::Suggest(offset)) = plan.redirect {
         return Outcome::Suggested(offset);
     }
@@ -163,12 +161,10 @@ fn poll_timeout(header: &PullMessageRequest<'_>, config: &BrokerConfig) -> Durat
 /// Whether this is a slave that must give the group no messages, for one of these reasons:
 /// - It has yet to catch up with its master.
 /// - It may have fallen behind again, and it forwards the group's commits to the master.
-/// - The group has a seek to follow, and only the master can record that it has done so.
+/// - The group has a pending seek, which only the master can end.
 ///
 /// In the first two cases, the slave may not know that the master has deleted and recreated the topic. An offset from
 /// the old topic, committed at the master, would make the group skip messages of the new topic.
-///
-/// Admin tools commit no offsets, so they are exempt (`needs_current_queue`).
 fn must_withhold_messages(cx: &RequestContext<'_, '_>, plan: &PullPlan) -> bool {
     let broker = cx.broker;
     let is_behind = broker.log.has_yet_to_catch_up()

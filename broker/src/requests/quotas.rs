@@ -1,5 +1,5 @@
-//! Handles the admin requests that change an account's rate quotas and that list all quotas. The quota of a topic or
-//! group is changed elsewhere, as an attribute of that topic or group.
+//! Admin requests that change an account's rate quotas and that list all quotas. The quota of a topic or group is
+//! changed elsewhere, as one of its attributes.
 
 use std::sync::Arc;
 

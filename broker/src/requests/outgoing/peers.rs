@@ -48,11 +48,11 @@ use super::name_servers::ConfiguredNameServers;
 /// A field of the answer to `GET_DEPLOYED_FILTERS`: how many filter attachments were left out, because the caller may
 /// not see them.
 pub(crate) const HIDDEN_ATTACHMENTS: &str = "hiddenAttachments";
-/// A field of `GET_ALL_CONSUMER_OFFSET`: only these topics, separated by `;`. A broker that does not know the field
+/// A field of `GET_ALL_CONSUMER_OFFSET`: the topics to list, separated by `;`. A broker that does not know the field
 /// answers with all topics.
 pub(crate) const TOPIC_LIST: &str = "topicList";
-/// A field of `GET_ALL_CONSUMER_OFFSET`: the sender contacts the receiver for the first time, so the receiver may not
-/// know the sender's set yet.
+/// A field of `GET_ALL_CONSUMER_OFFSET`: this is the sender's first request to the receiver, which may not know the
+/// sender's set yet.
 pub(crate) const FIRST_CONTACT_FIELD: &str = "greeting";
 /// A field of the answer to a request with [`TOPIC_LIST`]: offsets were left out, because the caller may not see them.
 pub(crate) const HIDDEN_OFFSETS: &str = "hiddenOffsets";

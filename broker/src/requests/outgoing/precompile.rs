@@ -1,5 +1,5 @@
-//! Makes the filter servers compile modules before a consumer group needs them. Compiling a large module can take
-//! minutes, which would otherwise stall the group after a failover or a restart.
+//! Makes the filter servers compile modules before a consumer group needs them. Otherwise a large module could stall
+//! the group for minutes after a failover or a restart.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -78,8 +78,8 @@ fn needed_modules(deployed: &DeployedFilterTable) -> Vec<String> {
     Vec::from_iter(needed.iter().map(|version| version.hash.clone()))
 }
 
-/// Loads the modules into one server in order, and stops at the first that is still compiling. Modules that the server
-/// has already compiled are loaded again, so that the server's LRU cache does not evict them.
+/// Loads the modules into one server in order, and stops at the first that is still compiling. Compiled modules are
+/// loaded again, so that the server's LRU cache does not evict them.
 async fn precompile(
     registry: &FilterServerRegistry,
     server: &Connection,

@@ -15,7 +15,6 @@ use crate::base::Identity;
 use crate::clients::{ClientRegistry, Member};
 use crate::transaction::{Asker, Producers, real_queue};
 
-/// Maximum number of connections that are tried for one check.
 const MAX_ATTEMPTS: usize = 3;
 
 pub(crate) struct ConnectedProducers {

@@ -6,8 +6,8 @@
 //! 2. `announce_starts` tells them about new groups that have started here.
 //! 3. `ask_sets` asks them for their readers, and *adopts* each reader: gives it offsets at the beginning of the queues
 //!    here.
-//! 4. `publish` gives the request handlers the topics that are answered by all sets. Until a topic is published, any
-//!    group without offsets may be a reader, and so starts at the beginning.
+//! 4. `publish` gives the request handlers the topics about which all sets have answered. Until a topic is published,
+//!    any group without offsets may be a reader, and so starts at the beginning.
 //!
 //! Each set is asked about each topic once, as early as possible: a group that appears after the answer really is new,
 //! and chooses its own start. A topic is *pending* at a set until that set has answered about it. That state is not
@@ -37,7 +37,7 @@ use crate::state::ChangeCursor;
 
 const MAX_TOPICS_PER_REQUEST: usize = 100;
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// The backoff after a failed round doubles from this up to `DISCOVERY_INTERVAL`.
+/// The backoff after a failed round. It doubles up to `DISCOVERY_INTERVAL`.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(250);
 /// Interval between rounds when nothing triggers one. These rounds find the sets that have sent no greeting.
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(30);
@@ -73,8 +73,7 @@ struct OtherSet {
     /// The set's brokers by id. Empty while the name servers do not list the set.
     addresses: BTreeMap<i64, String>,
     last_listed: Instant,
-    /// The topics about which the set has not answered yet. Usually empty, so a round normally sends this set no
-    /// request.
+    /// Usually empty, so a round normally sends this set no request.
     pending_topics: BTreeSet<String>,
     is_greeted: bool,
 }
@@ -104,8 +103,8 @@ pub(crate) fn adopt_readers(
     broker: Arc<Broker>,
     peers: Arc<dyn Peers>,
 ) -> impl Future<Output = ()> {
-    // `Some` marks the task as running. Set it before the first poll, so that requests that arrive earlier wait for a
-    // round too.
+    // `Some` marks the task as running. Set it now, so that requests that arrive before the future is first polled also
+    // wait for a round.
     broker
         .positions
         .new_sets
@@ -262,7 +261,7 @@ impl Discovery<'_> {
         join_all(queries).await.into_iter().collect()
     }
 
-    /// Brings `topics` up to date. On a slave the list is empty, because a slave stores no offsets.
+    /// On a slave `topics` is empty, because a slave stores no offsets.
     fn refresh_topics(&mut self) {
         let broker = self.client.broker;
         let deleted_topics = &broker.positions.new_sets.deleted_topics;
@@ -281,8 +280,8 @@ impl Discovery<'_> {
                 .get(&name)
                 .filter(|_| !is_slave && self.client.is_application_topic(&name))
                 .map(|topic| perm::is_readable(topic.perm) && topic.read_queue_nums > 0);
-            // A recreated topic is asked about again. So is one that has become readable: groups may have started
-            // elsewhere while its queues here were hidden from them.
+            // Ask again about a topic that was recreated or has become readable. While its queues here were hidden,
+            // groups may have started elsewhere.
             let is_outdated = self.topics.get(&name).is_some_and(|was_readable| {
                 deleted.contains(&name)
                     || is_readable.is_none_or(|is_readable| is_readable && !was_readable)
@@ -318,7 +317,7 @@ impl Discovery<'_> {
         }
     }
 
-    /// Publishes the topics about which every set has answered. On those, a group without offsets really is new.
+    /// Publishes the topics about which every set has answered.
     fn publish(&mut self) {
         let mut checked = std::mem::take(&mut self.unpublished_topics);
         let Some(sets) = &self.sets else { return };
@@ -366,8 +365,8 @@ impl OtherSet {
         !self.addresses.is_empty() || self.last_listed.elapsed() < MAX_ABSENCE
     }
 
-    /// Greets the other set while this master has no topics to ask about. Otherwise that set would learn of this one
-    /// only much later, and might needlessly rewind the groups that have started there meanwhile.
+    /// Greets the other set when this master has no topics to ask about. Otherwise that set would discover this one
+    /// much later, and might needlessly rewind the groups that have started there meanwhile.
     async fn greet(&mut self, client: DiscoveryClient<'_>) {
         if !self.is_greeted
             && !client.broker.config.get().is_slave()
@@ -443,7 +442,7 @@ impl OtherSet {
                 None => break,
             }
         }
-        // Check that the set is still registered: a set that has just stopped is in no route at all.
+        // Check that the set is still registered, because a set that has just stopped is in no route at all.
         if !absent.is_empty()
             && client
                 .other_sets()
@@ -457,8 +456,8 @@ impl OtherSet {
         }
     }
 
-    /// Records that the set `name` has answered about `topic`. A group that has already started on the topic at this
-    /// broker is then not rewound if it later reads from that set too.
+    /// Records that the set `name` has answered about `topic`. A group that has already started here will not be
+    /// rewound if it later reads from that set too.
     fn mark_answered(
         &mut self,
         client: DiscoveryClient<'_>,
@@ -476,7 +475,6 @@ impl OtherSet {
 }
 
 impl DiscoveryClient<'_> {
-    /// Whether `topic` is an application's topic, which other sets may have too.
     fn is_application_topic(self, topic: &str) -> bool {
         !topic.starts_with(name::RETRY_PREFIX) && self.broker.metadata.check_name(topic).is_ok()
     }

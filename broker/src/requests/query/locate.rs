@@ -1,12 +1,12 @@
 //! Finds messages by key or id across all topics that the caller may read, and reports the delivery state of each.
 //! Searches first the commit log, and then the archive.
 //!
-//! One message can have several records: in an internal topic while it is delayed or uncommitted, in the topic to which
-//! it was sent, and in a group's retry or dead-letter topic. Below, `record.topic()` is the topic in which a record is
-//! stored, and `state.topic` the one to which its message was sent.
+//! One message can have several records: in an internal topic while it waits, in the topic to which it was sent, and in
+//! a group's retry or dead-letter topic. `record.topic()` is where a record is stored, and `state.topic` is where its
+//! message was sent.
 //!
-//! The answer lists the records in `messages`, and the groups that failed to consume them in `failures`. Its `gaps` say
-//! what could not be searched, and `is_cut` that a limit was reached.
+//! The answer's `failures` list the groups that failed to consume a message, its `gaps` say what could not be searched,
+//! and `is_cut` says that a limit was reached.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -39,10 +39,9 @@ const INDEX_WAIT: Duration = Duration::from_millis(500);
 /// The time limit for all index lookups. Each topic costs a lookup in each index file, which is slow if the files are
 /// not cached.
 const INDEX_TIMEOUT: Duration = Duration::from_secs(4);
-/// The time limit for the archive. It is short, because only a few admin requests may run at once, and this search
-/// occupies one of their slots.
+/// Short, because the search occupies one of the few slots for admin requests.
 const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(1);
-/// The time limit for the archive if the request names a topic with archived messages.
+/// Applies instead if the request names a topic with archived messages.
 const ARCHIVE_TIMEOUT_OF_ONE_TOPIC: Duration = Duration::from_secs(8);
 /// The index rounds times down by up to this much.
 const INDEX_RESOLUTION_MS: i64 = 1000;
@@ -79,9 +78,8 @@ impl Search<'_> {
         self.rights.allows([AccessLevel::Read.on_topic(topic)])
     }
 
-    /// The topics to search: the named topic, or else all readable ones. The system topics for delayed and uncommitted
-    /// messages (`WAITING_TOPICS`) and all retry and dead-letter topics are always added. They hold messages of many
-    /// topics, so their records are checked one by one later.
+    /// The topics to search: the named topic, or else all readable ones. `WAITING_TOPICS` and all retry and dead-letter
+    /// topics are always added. They hold messages of many topics, so their records are checked one by one later.
     fn topics(&self) -> Vec<String> {
         let mut others = self.broker.topics.names_where(|_| true);
         others.retain(|topic| {
@@ -142,7 +140,7 @@ impl Search<'_> {
 
     /// Searches the commit log, newest first. Returns the log offset below which the archive must be searched, normally
     /// the log's start. If retention has meanwhile deleted records that this search has read, returns the offset of the
-    /// oldest record read instead. The archive would otherwise report those records again.
+    /// oldest one, so that the archive does not report them again.
     fn search_log(&mut self, topics: &[String]) -> Result<i64, Refusal> {
         let store = &self.broker.store;
         let candidates = self.candidates(topics)?;

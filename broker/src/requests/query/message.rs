@@ -72,15 +72,14 @@ fn search_archive(
             message.topic() == header.topic && message.unique_key() == Some(header.key)
         })
     };
-    // Skip the archive if the key is a message id that was found locally. Any further copies of that message were
-    // stored at about the same time, so an archive search is not worth its cost.
+    // Skip the archive if the key is a message id that was found locally. Other copies of the message were stored at
+    // about the same time, so searching the archive is not worth its cost.
     if local.records.iter().any(has_id) {
         return Ok(Vec::new());
     }
     let max = max.min(usize::try_from(broker.config.get().store.max_msgs_num_batch).unwrap_or(0));
-    // Search only the part of the log that the local query did not cover, so that no record is returned twice. That
-    // part normally ends at the log's start. But retention may have advanced the start since the local query, so also
-    // stay below every local result.
+    // Search only below the log's start, so that no record is returned twice. Retention may have advanced the start
+    // since the local query, so also stay below every local result.
     let log_start = broker.store.log().min_offset().get();
     let end = local
         .physical_offsets

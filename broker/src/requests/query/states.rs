@@ -1,6 +1,6 @@
-//! Determines the delivery state of a stored record, for message searches. `Stage` says where the message is: delayed,
-//! uncommitted, queued, being retried or a dead letter. `Consumption` says what one consumer group has done with it.
-//! Both come from the broker's own tables, so they are also known for offline groups.
+//! Determines the delivery state of a stored record, for message searches. `Stage` says where the message is, and
+//! `Consumption` says what one consumer group has done with it. Both come from the broker's tables, so they are also
+//! known for offline groups.
 //!
 //! One message can have several records, because it is copied whenever it moves to another topic or is retried.
 
@@ -18,7 +18,6 @@ use crate::base::Refusal;
 use crate::services::Broker;
 use crate::waiting::WaitQueue;
 
-/// The internal topics that hold messages for other topics.
 pub(super) const WAITING_TOPICS: [&str; 4] = [
     name::TIMER_TOPIC,
     name::SCHEDULE_TOPIC,
@@ -34,8 +33,8 @@ pub(super) struct RecordState<'r> {
     pub(super) due_ms: Option<i64>,
     /// For a retry or a dead letter: the group that failed to consume the message.
     pub(super) failed_group: Option<&'r str>,
-    /// For a retry or a dead letter: the message's state in `failed_group`, as far as this record shows. If the message
-    /// has a newer record, the newer record's state counts instead.
+    /// For a retry or a dead letter: the message's state in `failed_group`, as far as this record shows. A newer record
+    /// of the message overrides it.
     pub(super) state_after_failure: Option<Consumption>,
 }
 
@@ -79,8 +78,8 @@ fn stage(broker: &Broker, record: &MessageView) -> Option<Stage> {
     match record.topic() {
         _ if broker.log.is_wait_over(record) == Some(true) => None,
         name::TIMER_TOPIC | name::SCHEDULE_TOPIC => Some(Stage::Timer),
-        // Each check copies a half message to the end of its queue, and that copy replaces the checked record. So only
-        // a record that has not been checked yet is current.
+        // Each check replaces a half message with a copy at the end of its queue, so only an unchecked record is
+        // current.
         name::TRANS_HALF_TOPIC => {
             let unchecked =
                 WaitQueue::half_messages(&broker.store)?.waiting_offsets(broker.log.tables());
@@ -157,7 +156,7 @@ fn consumption(broker: &Broker, group: &str, record: &MessageView) -> Consumptio
         .clients
         .subscription(group, record.topic())
         .unwrap_or_default();
-    // Ignore a filter that runs on a filter server (`class_filter_mode`): the broker cannot evaluate it.
+    // The broker cannot evaluate a filter that runs on a filter server (`class_filter_mode`).
     let filter = subscription
         .filter(|subscription| !subscription.data.class_filter_mode)
         .and_then(|subscription| subscription.filter.clone());
@@ -197,8 +196,8 @@ fn progress(broker: &Broker, group: &str, record: &MessageView) -> Consumption {
             None => at_position(queue.cursor()),
         }
     });
-    // A group in pull mode has no `pop_state`, so its consumer offset decides. If it has no offset, it has consumed
-    // nothing in this queue.
+    // A group in pull mode has no `pop_state`, so its consumer offset decides. Without an offset, it has consumed
+    // nothing.
     let position = || broker.positions.known_position(group, topic, queue_id);
     pop_state.unwrap_or_else(|| at_position(position().unwrap_or(0)))
 }
