@@ -1,5 +1,5 @@
 //! The handlers of receive mode. They validate requests to receive messages and to *settle* them (acknowledge, delay,
-//! retry or reject), and submit those requests to the workers of `consume::receive`.
+//! retry or reject), and submit them to the workers of `consume::receive`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -251,8 +251,7 @@ fn parse_and_check_handle(
 ///
 /// 1. `submit_to_workers` validates the request and hands its receipt handles to their workers. It returns a result
 ///    channel for each worker, and a guard that counts the request against the memory limit.
-/// 2. A new task waits for the results and adds them up. `build_answer` gets an empty success answer and that sum, and
-///    builds the real answer.
+/// 2. A new task adds up the results. `build_answer` builds the answer from an empty success answer and that sum.
 /// 3. The answer is sent when the changes are durable. A repeated acknowledgement waits for the first one to be
 ///    durable.
 fn settle(
@@ -298,8 +297,8 @@ const REDELIVERED: &str =
 const NOT_IN_FLIGHT: &str = "the receipt handle is stale: the message is not in flight, since the group was reset, the \
     topic deleted or the master changed";
 
-/// Adds a remark and the number of handles that had no effect: `stale` ones are from an earlier delivery, and `unknown`
-/// ones match no delivery. This leaves the code `SUCCESS`, which RocketMQ's clients expect for a late acknowledgement.
+/// Adds a remark and the number of handles that had no effect. The code stays `SUCCESS`, which RocketMQ's clients
+/// expect for a late acknowledgement.
 fn with_stale_count(answer: Command, settled: SettleResult) -> Command {
     match settled.stale + settled.unknown {
         0 => answer,
@@ -375,8 +374,8 @@ pub(crate) fn acknowledge_batch(
                 "the request names no message",
             )),
             _ => {
-                // Count the decoded handles against the memory limit. The request's own size would understate their
-                // memory, since the request uses only one bit for each message.
+                // Count the decoded handles against the memory limit. The request's size would understate their memory,
+                // because it has only one bit for each message.
                 let bytes = by_worker
                     .values()
                     .map(|handles| size_of_val(&**handles))
@@ -396,8 +395,8 @@ pub(crate) fn acknowledge_batch(
     })
 }
 
-/// A proxy confirms that it has forwarded the answer of a receive to its client. The handle of the first message
-/// identifies that answer. Without this confirmation, the worker would consider the answer lost, and requeue its
+/// Handles a proxy's confirmation that it has forwarded the answer of a receive to its client. The handle of the first
+/// message identifies the answer. Without a confirmation, the worker considers the answer lost, and requeues its
 /// messages.
 pub(crate) fn confirm_delivery(cx: &RequestContext<'_, '_>, request: &Command) -> Handled {
     let header: AckMessageRequest<'_> = request.header()?;

@@ -21,7 +21,6 @@ pub(crate) fn received_queues(broker: &Arc<Broker>, request: &Command, rights: &
     let mut queues = Vec::new();
     topics.retain(|topic| rights.sees_group_in_topic(group, topic));
     topics.sort();
-    // Whether the group has reached a limit on messages in flight.
     let at_limit = broker
         .receives
         .remaining_capacity(group, &broker.config.get())

@@ -19,14 +19,14 @@ use super::broadcasters::BroadcastOffsets;
 use super::context::{Handled, success};
 
 const DISPATCH_WAIT: Duration = Duration::from_secs(2);
-/// The wait for the archive is short, so that a stalled archive does not hold up other admin requests.
+/// Short, so that a stalled archive does not hold up other admin requests.
 const ARCHIVE_WAIT: Duration = Duration::from_secs(3);
 const HOUR_MS: i64 = 3_600_000;
 
-/// For each topic to count, the first queue id: all queues from that id up are counted.
+/// For each topic to count, the lowest queue id that is counted.
 type FirstQueues = BTreeMap<String, i32>;
 
-/// Answers with the counts by kind, topic and group. Each item's `ends_ms` is when its last message is due or expires.
+/// Answers with the counts by kind, topic and group.
 pub(super) fn count(broker: &Arc<Broker>, request: &Command) -> Handled {
     broker.log.refuse_on_slave()?;
     let query = RemainsQuery::from_json(&request.body).map_err(Refusal::invalid_query)?;
@@ -53,9 +53,9 @@ pub(super) fn count(broker: &Arc<Broker>, request: &Command) -> Handled {
                 .map_or(is_whole_set, |first_queue_id| queue_id >= *first_queue_id)
         };
         // A message may move during the count: from a delay queue to its topic, back to a delay queue as a retry, and
-        // to the dead letters. Counting these places in that order may see a message twice, but cannot miss it. So
-        // `extend_census`, which counts the waiting messages, runs both before and after the topics are counted. Its
-        // second call adds only the messages that have begun to wait since the first.
+        // to the dead letters. Counting these places in that order may see a message twice, but cannot miss it. So the
+        // waiting messages are counted both before and after the topics. The second `extend_census` adds only those
+        // that have begun to wait since the first.
         let mut waiting_census = Census::default();
         wait_for_dispatch(broker)?;
         broker
@@ -81,7 +81,6 @@ pub(super) fn count(broker: &Arc<Broker>, request: &Command) -> Handled {
             );
         }
     }
-    // The answer also names the counted topics that a broadcasting group reads.
     topics.retain(|topic, _| counter.broadcasters.groups_of(topic).next().is_some());
     let mut remains = Remains::default();
     remains.broadcast_topics = topics.into_keys().collect();
@@ -120,7 +119,7 @@ fn all_topics(broker: &Broker) -> FirstQueues {
 }
 
 /// A group in receive mode fetches its retries and replayed dead letters only from sets that have the original topic.
-/// So if a topic loses all its queues here, the retry and dead-letter topics of such groups must be counted too.
+/// So if a topic loses all its queues here, the group's retry and dead-letter topics must be counted too.
 fn retry_and_dlq_topics_of_pop_groups(broker: &Broker, topics: &FirstQueues) -> FirstQueues {
     let mut found = FirstQueues::new();
     for (topic, _) in topics
@@ -221,7 +220,7 @@ impl RemainsCounter<'_> {
         self.add_if_nonempty(in_flight);
     }
 
-    /// Counts the messages that must be kept although no consumer waits for them: dead letters and archived topics.
+    /// Counts dead letters and the messages of archived topics, which must be kept although no consumer waits for them.
     fn count_retained(&mut self, topics: &FirstQueues) -> Result<(), Refusal> {
         for (topic, &first_queue_id) in topics {
             if let Some(group) = name::group_of_dlq_topic(topic) {

@@ -26,8 +26,7 @@ use crate::services::Broker;
 
 use super::context::{Handled, RequestContext, success};
 
-/// How long sends stay paused while the master waits for a slave to take over: twice the time that the slave has to
-/// catch up.
+/// The longest pause of sends during a handover: twice the time that the successor has to catch up.
 const HANDOVER_PAUSE: Duration = Duration::from_secs(CATCH_UP_TIMEOUT.as_secs() * 2);
 
 pub(crate) fn hand_over(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<(), Refusal> {
@@ -53,8 +52,8 @@ pub(crate) async fn apply_handover_step(broker: &Arc<Broker>, command: &Command)
         log: header.ha_server_addr.to_owned(),
         clients: header.master_addr.to_owned(),
     };
-    // `header.elected` identifies the election. In the step "elected" it is the new master's epoch. In the other steps
-    // it is the time of the promotion.
+    // `header.elected` is the new master's epoch in the step "elected", and the time of the promotion in the other
+    // steps.
     let event = match header.step {
         "pause" => Event::Pause {
             time: HANDOVER_PAUSE,

@@ -70,8 +70,8 @@ pub(super) fn seek(
     Ok(change)
 }
 
-/// Refuses to reset a broadcasting group whose members poll instead of being push consumers. Such members keep their
-/// own offsets, and ignore the notice of a reset if they use RocketMQ's client.
+/// Refuses to reset a broadcasting group whose members poll with RocketMQ's client. They keep their own offsets and,
+/// unlike push consumers, ignore the notice of a reset.
 fn check_broadcasters_follow(broker: &Broker, name: &str) -> Result<(), Refusal> {
     let group = broker.clients.group(name);
     let polling = group.filter(|group| group.consume_type == Some(ConsumeType::ConsumeActively));
@@ -101,7 +101,7 @@ pub(super) fn notify_members(
     tool_language: Language,
 ) {
     for member in members {
-        // If the operator says that the members are C++ clients (`--cplus`), the tool gives C++ as its own language.
+        // With `--cplus`, the tool gives C++ as its own language, to say that the members are C++ clients.
         let language = match tool_language {
             Language::Cpp => tool_language,
             _ => member.language,
@@ -146,20 +146,19 @@ pub(super) fn check_offset(
     Ok((min, max))
 }
 
-/// The explicit target offset, if any. The tools of RocketMQ 5.x send -1 when they reset to a time.
+/// The tools of RocketMQ 5.x send -1 when they reset to a time.
 fn explicit_offset(header: &ResetOffsetRequest<'_>) -> Option<i64> {
     header.offset.filter(|offset| *offset != -1)
 }
 
-/// The offset at which a reset lets the group continue in one queue.
 fn new_offset(
     broker: &Broker,
     header: &ResetOffsetRequest<'_>,
     queue_id: i32,
 ) -> Result<i64, Refusal> {
     let topic = header.topic;
-    // An explicit offset ignores `isForce`: RocketMQ's tool never sets that flag together with an offset, not even for
-    // a move forward.
+    // An explicit offset ignores `isForce`, because RocketMQ's tool never sets that flag with an offset, even for a
+    // move forward.
     if let Some(offset) = explicit_offset(header) {
         check_offset(broker, topic, queue_id, offset)?;
         return Ok(offset);
@@ -233,8 +232,8 @@ pub(crate) fn reset(broker: &Arc<Broker>, command: &Command) -> Result<PendingRe
         check_broadcasters_follow(broker, group)?;
         PendingChange::NONE
     } else if members.is_empty() && only_queue.is_none() {
-        // A tool that gets this error stores the offsets itself. But RocketMQ's tools treat the error as a failure when
-        // they reset a single queue, so in that case the broker stores the offset, below.
+        // A tool that gets this error stores the offsets itself. For a single queue, RocketMQ's tools fail instead, so
+        // the broker stores that offset below.
         return Err(Refusal::new(
             response::CONSUMER_NOT_ONLINE,
             format!(

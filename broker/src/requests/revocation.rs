@@ -17,8 +17,8 @@ use crate::services::Broker;
 use super::clients::on_consumer_left;
 use super::context::{RequestContext, reserve_request_bytes, success};
 
-/// After the access rules change, the broker checks all clients, and repeats that after this delay. The first check can
-/// miss a request that was authorised just before the change and had not yet begun its long poll.
+/// The delay between the two checks of all clients after the access rules change. The first check can miss a request
+/// that was authorised just before the change and had not yet begun its long poll.
 const RECHECK_DELAY: Duration = Duration::from_millis(500);
 const MAX_WATCH_MS: u64 = 600_000;
 

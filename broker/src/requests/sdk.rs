@@ -1,6 +1,6 @@
 //! Handles `DESCRIBE_FOR_SDK`, with which the gRPC proxy fetches the settings of a topic or a consumer group for its
-//! client, such as message type and retry backoffs. Creates the topic and the group on first use. Brokers use the same
-//! request to copy a group's settings from each other.
+//! client. Creates the topic and the group on first use. Brokers use the same request to copy a group's settings from
+//! each other.
 
 use std::sync::Arc;
 

@@ -79,7 +79,7 @@ impl PendingAcks {
         }
     }
 
-    /// Adds a send. The caller must already have registered its outstanding answer with `DeferredAnswers::promise`.
+    /// The caller must already have called `DeferredAnswers::promise` for this send.
     #[inline]
     pub(super) fn push(&mut self, stored: StoredSend) {
         self.end_offset = stored.receipt.end.max(self.end_offset);
@@ -94,8 +94,8 @@ impl PendingAcks {
         }
     }
 
-    /// Answers sends whose topics were just created. Waits briefly for the topics' registration with the name servers,
-    /// and then until they are on disk. Other sends on the same connection do not wait for that.
+    /// Answers sends that have created their topics. Waits briefly for the registration with the name servers, and then
+    /// for an fsync. The connection's other sends do not wait.
     async fn answer_when_registered(mut self, broker: Arc<Broker>) {
         broker.registration.wait_briefly(&broker.stopping).await;
         self.durability.needs_fsync = true;

@@ -1,8 +1,5 @@
 //! The main path of a send: plan, store, respond. A connection collects the sends that arrive in one read from its
 //! socket, so that they share one acquisition of the append lock and are answered together.
-//!
-//! A send that cannot be stored yet is *parked*: it waits in a task of its own. The connection's later sends to the
-//! same topic are parked behind it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -66,8 +63,8 @@ pub(crate) async fn append_collected(
 /// Handles two rare cases before a batch is planned. Their futures are boxed to keep the task of every connection
 /// small.
 ///
-/// - If parked sends are ready to be stored, waits for them, so that the new sends need not be parked too.
-/// - With `quickFailover`, if the store refuses appends, waits briefly for slaves, which may avoid a refusal.
+/// - Waits for the parked sends that are ready to be stored, so that the new sends need not be parked behind them.
+/// - With `quickFailover`, waits briefly for slaves if the store refuses appends.
 async fn wait_until_ready(broker: &Broker, pending_queues: &mut PendingQueues) {
     if !pending_queues.is_empty() {
         Box::pin(pending_queues.drain(broker)).await;
@@ -92,8 +89,7 @@ async fn wait_for_slaves(broker: &Broker) {
     }
 }
 
-/// Adds the sends that can be stored now to the batch. The others are refused, forwarded to the master, or parked for
-/// later.
+/// Adds the sends that can be stored now to the batch. The others are refused, forwarded to the master, or parked.
 fn plan_all<'b: 'q, 'q>(
     requests: &'b [SendRequest],
     mut quotas: QuotaCheck<'q>,
@@ -132,8 +128,8 @@ fn plan_all<'b: 'q, 'q>(
 
 /// Returns the location of the dead letter that `plan` would create, if it exists already.
 ///
-/// A consumer returns a failed message with a send-back request. If that request seems to have failed, the consumer
-/// sends a copy to the retry topic. If the message has no attempts left, both could create a dead letter.
+/// A consumer whose send-back request seems to have failed sends a copy of the message to the retry topic. If the
+/// message has no attempts left, both the request and the copy could create a dead letter.
 #[cold]
 fn find_existing_dead_letter(
     broker: &Broker,

@@ -64,7 +64,6 @@ impl<'b> Batch<'b> {
         self.planner.check_master()
     }
 
-    /// Plans a send without adding it to the batch.
     #[inline]
     pub(super) fn plan(&mut self, message: SendMessage<'b>) -> Result<Plan<'b>, Refusal> {
         self.planner.plan(message, &mut self.scratch)
@@ -117,7 +116,6 @@ impl<'b> Batch<'b> {
         }
     }
 
-    /// Each send of a stored batch, with its result.
     #[inline]
     pub(super) fn results(
         &self,

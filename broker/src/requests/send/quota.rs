@@ -1,9 +1,8 @@
 //! Applies the rate limits of topics and accounts to the sends that arrive in one read from a socket.
 //!
 //! A producer may pipeline sends to a queue. If one were refused and later ones accepted, its messages would be stored
-//! out of order. So a refusal marks the queue as "interrupted" for that producer. Sends that were pipelined behind the
-//! refused one (they carry `FLAG_FOLLOWS`) are then refused too, until the producer resends from the refused message
-//! (with `FLAG_RESUMES`).
+//! out of order. So a refusal marks the queue as *interrupted* for that producer. The sends behind the refused one
+//! (`FLAG_FOLLOWS`) are refused too, until the producer resends it (`FLAG_RESUMES`).
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -19,11 +18,10 @@ use crate::quota::{Exceeded, SendQuotas};
 use crate::requests::context::{SendRequest, account_of};
 use crate::services::Broker;
 
-/// A refusal is delayed by this time, to slow down a producer that retries at once. The connection is served meanwhile,
-/// because it carries other topics too.
+/// Slows down a producer that retries at once. The connection is served meanwhile, because it carries other topics too.
 pub(super) const REFUSAL_DELAY: Duration = Duration::from_millis(20);
-/// Maximum number of interrupted queues that a connection tracks. RocketMQ's producers never send `FLAG_RESUMES`, so
-/// their entries are never removed. The table is therefore cleared when it is full.
+/// A connection's table of interrupted queues is cleared at this size. RocketMQ's producers never send `FLAG_RESUMES`,
+/// so nothing else removes their entries.
 const MAX_INTERRUPTED_QUEUES: usize = 4096;
 
 pub(super) struct QuotaCheck<'c> {
