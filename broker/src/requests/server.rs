@@ -1,5 +1,4 @@
-//! Connects the broker to the TCP ("remoting") server: checks each request's rights, and dispatches it to the handler
-//! of its code.
+//! Connects the broker to the remoting server: checks each request's rights, and dispatches it to its handler.
 //!
 //! One socket read can contain many requests. For each read the server calls `begin_of_read`, then `take_frame` or
 //! `request` for each frame, then `end_of_read`, and finally `answers_written`. Most requests are handled at once. The
@@ -10,7 +9,7 @@
 //! 3. `sends`, which are appended to the log together.
 //! 4. `forwarded`: requests that a slave passes on to its master.
 //!
-//! Before the broker serves such a postponed request, it calls `answers_to`, so that the latency metrics attribute the
+//! Before the broker serves a collected request, it calls `answers_to`, so that the latency metrics attribute the
 //! answer to the right request code.
 
 use std::net::IpAddr;
@@ -107,8 +106,8 @@ impl Service for BrokerService {
         }
     }
 
-    /// The fast path: if the frame is a send in the most common encoding (`UsualSend`), collects it without building a
-    /// `Command`. If this returns false, the server parses the frame and calls `request`.
+    /// The fast path: collects a send in the most common encoding (`UsualSend`) without building a `Command`. If this
+    /// returns false, the server parses the frame and calls `request`.
     fn take_frame(&self, session: &mut Session, frame: &Bytes) -> bool {
         if session.awaiting_catalog.is_some() {
             return false;
@@ -124,8 +123,8 @@ impl Service for BrokerService {
     fn request(&self, session: &mut Session, mut command: Command, answers: &mut Answers<'_>) {
         // Restore a code that the client has truncated to the 16 bits of a binary header.
         command.code = untruncated_code(&command);
-        // A client asks for the fingerprint to verify that an address leads to the expected broker. No authentication
-        // is required, since it may have reached another cluster's broker, where it has no account.
+        // A client asks for the fingerprint to verify that an address leads to the expected broker. This needs no
+        // authentication, because the client may have reached another cluster, where it has no account.
         if command.code == request::GET_BROKER_FINGERPRINT {
             let answer = Command::response_to(&command, response::SUCCESS)
                 .with_ext(FINGERPRINT_FIELD, &self.broker.local_identity.fingerprint);
@@ -149,9 +148,9 @@ impl Service for BrokerService {
         }
         let rights = match access::check(&self.broker, session.source(), &command) {
             Ok(rights) => rights,
-            // Admin tools send the same change of users to each member of the set. A change of the caller's own
-            // password may already be in effect here, while this request is still signed with the old one. Let the
-            // request through; its handler checks the rights again.
+            // Admin tools send a change of users to each member of the set. If it changes the caller's own password, it
+            // may already be in effect here, while this request is still signed with the old password. Let the request
+            // through; its handler checks the rights again.
             Err(_) if users::may_be_repeat(&self.broker, &command) => Rights::UNLIMITED,
             Err(refusal) => return answers.answer(command.id(), refusal.to_answer(command.id())),
         };
@@ -207,15 +206,14 @@ impl Service for BrokerService {
     }
 }
 
-/// Calls the handler of the request's code. The arms are grouped by feature.
 fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<(), Refusal> {
     match command.code {
         request::SEND_MESSAGE | request::SEND_MESSAGE_V2 | request::SEND_BATCH_MESSAGE => {
             cx.session.sends.push(command);
             Ok(())
         }
-        // An `END_TRANSACTION` that neither commits nor rolls back gets no answer. A slave must not forward it, or it
-        // would wait in vain for the master's answer.
+        // An `END_TRANSACTION` that neither commits nor rolls back gets no answer, so a slave that forwarded it would
+        // wait in vain.
         request::END_TRANSACTION if !transactions::is_commit_or_rollback(&command) => {
             transactions::end(cx, &command)
         }

@@ -1,6 +1,5 @@
 //! The common write path for changes of topics, groups, quotas and filters. Handlers only parse their request into a
-//! `SettingChange`. If the cluster has a catalog, the change is written there. Otherwise it goes directly to the
-//! journal.
+//! `SettingChange`. The change goes to the catalog if the cluster has one, and otherwise directly to the journal.
 
 use std::sync::Arc;
 
@@ -35,7 +34,6 @@ pub(super) enum SettingChange {
         group: String,
         removes_offsets: bool,
     },
-    /// Sets whether a group consumes a topic by pull or by POP.
     Mode {
         group: String,
         topic: String,
@@ -45,7 +43,7 @@ pub(super) enum SettingChange {
         account: String,
         changes: Attributes,
     },
-    /// Deploys a filter. Its WebAssembly module is the body of the request.
+    /// The module is the body of the request.
     DeployFilter {
         name: String,
         version: i32,
@@ -74,8 +72,7 @@ pub(super) fn serve(
 }
 
 impl SettingChange {
-    /// Makes the change, and answers when it is durable. Each `and_…` call on a `PendingResponse` adds something else
-    /// for the answer to wait for, such as the registration with the name servers.
+    /// Makes the change, and answers when it is durable.
     pub(super) fn write(
         self,
         broker: &Arc<Broker>,
@@ -87,7 +84,7 @@ impl SettingChange {
             _ => success(request),
         };
         let sender = AuthorizedRequest::new(request, rights);
-        // Only the catalog can change other sets. Without one, `write_to_catalog` refuses a request that names them.
+        // Only the catalog can change other sets. If there is no catalog, `write_to_catalog` refuses the request.
         let names_other_sets = matches!(
             self,
             Self::Topics { sets: Some(_), .. }

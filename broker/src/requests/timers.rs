@@ -27,8 +27,8 @@ pub(super) fn recall(broker: &Arc<Broker>, request: &Command) -> Result<PendingR
 pub(super) fn list(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let header: GetWaitingMessagesRequest<'_> = request.header()?;
     let mut list = broker.waiting.list(&header)?;
-    // A retry or dead-letter topic holds messages from other topics, so access is checked for each message. The check
-    // loads the message from the log offset in its `offset_id`. A message that cannot be loaded is left out.
+    // A retry or dead-letter topic holds messages from other topics, so access is checked for each message. A message
+    // that cannot be loaded is left out.
     if rights.checks_each_message_of(header.topic) {
         list.messages.retain(|listed| {
             let id = listed.offset_id.parse::<OffsetId>().ok();

@@ -22,8 +22,7 @@ use crate::services::Broker;
 use super::context::{Handled, PendingResponse, Removal, may_leave_to_master, success};
 use super::settings::SettingChange;
 
-/// A purge by time searches the consume queues, so it first waits up to this long for all stored messages to be
-/// dispatched.
+/// A purge by time searches the consume queues, so it first waits up to this long for all messages to be dispatched.
 const DISPATCH_WAIT: Duration = Duration::from_secs(5);
 
 pub(super) fn parse_upsert(broker: &Broker, request: &Command) -> Result<SettingChange, Refusal> {
@@ -58,7 +57,6 @@ pub(super) fn parse_upsert_list(
     Ok(upsert_change(list.topics, request))
 }
 
-/// Deletes a topic from this set or, if the request asks for that, from all sets.
 pub(crate) fn delete(
     broker: &Arc<Broker>,
     request: &Command,
@@ -69,9 +67,8 @@ pub(crate) fn delete(
     if let Err(not_master) = broker.log.refuse_on_slave() {
         broker.metadata.check_name(topic)?;
         // The tools of RocketMQ 5.x send this request to the master and every slave, in any order, and stop at the
-        // first error. So a slave reports success if it can assume that the master gets the request too. The deletion
-        // then reaches the slave by replication. The answer keeps the refusal's remark, for a client that has mistaken
-        // this slave for the master.
+        // first error. So a slave reports success if it can assume that the master gets the request too. The answer
+        // keeps the refusal's remark, for a client that has mistaken this slave for the master.
         let mut answer = not_master.to_answer(request.id());
         if !at_all_sets && may_leave_to_master(broker) {
             answer.code = response::SUCCESS;
@@ -127,7 +124,6 @@ pub(crate) fn get(broker: &Arc<Broker>, request: &Command) -> Handled {
     Ok(success(request).with_body(body))
 }
 
-/// The change that creates or updates `topics` at the sets that the request names, by default at this one.
 fn upsert_change(topics: Vec<FullTopic>, request: &Command) -> SettingChange {
     let sets = request
         .ext

@@ -23,7 +23,7 @@ pub(crate) fn is_commit_or_rollback(command: &Command) -> bool {
     matches!(decision, Some(TRANSACTION_COMMIT | TRANSACTION_ROLLBACK))
 }
 
-/// Handles `END_TRANSACTION`. Blocks the thread if the commit log has to wait for its next file to be created.
+/// Blocks the thread if the commit log has to wait for its next file to be created.
 pub(super) fn end(cx: &mut RequestContext<'_, '_>, command: &Command) -> Result<(), Refusal> {
     let (broker, request_id) = (cx.broker, command.id());
     let header: EndTransactionRequest<'_> = command.header()?;

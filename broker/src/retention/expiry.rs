@@ -1,9 +1,9 @@
-//! Periodically expires the messages of topics that have their own retention time (the `reserve.time` attribute). The
-//! messages may be on the local disk or in the archive.
+//! Periodically expires the messages of topics that have their own retention time (the `reserve.time` attribute), on
+//! the local disk and in the archive.
 //!
-//! Each round computes a topic's *cutoff*, the current time minus its retention. It then raises the topic's low
-//! watermark to the first message stored at or after the cutoff. Only a master does this. Its slaves get each new
-//! watermark through the journal.
+//! Each round computes a topic's *cutoff*, the current time minus its retention, and raises the topic's low watermark
+//! to the first message stored at or after the cutoff. Only a master does this. Its slaves get each new watermark
+//! through the journal.
 //!
 //! If an archived topic's recorded retention is longer than its `reserve.time`, the recorded retention applies until an
 //! admin request shortens it.
@@ -44,12 +44,10 @@ impl Tier {
     }
 }
 
-/// The result of one round of expiry over the topics of a tier.
 #[derive(Clone, Default)]
 pub(crate) struct Round {
     at_ms: i64,
     topics_version: DataVersion,
-    /// For each topic, the time before which its messages are removed.
     cutoffs_ms: BTreeMap<String, i64>,
     failure: Option<String>,
 }
@@ -72,7 +70,6 @@ pub(crate) fn log_expiry(log: &Log, topic: &str, count: i64) {
 }
 
 impl Retention {
-    /// Removes expired messages until the broker stops.
     pub(crate) async fn run_expiry_loop(self: Arc<Self>, tier: Tier) {
         let work = async {
             loop {
@@ -89,8 +86,8 @@ impl Retention {
         self.stopping.run_until_cancelled(work).await;
     }
 
-    /// A round is due once a minute, and sooner after a failure or a change of any topic. That holds for the archive
-    /// too, but most of its rounds do nothing: a round skips each topic until the tier's `period_ms` has passed.
+    /// A round is due once a minute, and sooner after a failure or a change of any topic. Most rounds of the archive
+    /// tier do nothing, because they skip each topic until `period_ms` has passed.
     fn is_round_due(&self, tier: Tier) -> bool {
         let version = self.topics.version();
         let now_ms = self.clock.now_ms();
@@ -113,8 +110,8 @@ impl Retention {
         self.log.expiry_clock.suspension_reason().or_else(failure)
     }
 
-    /// The topics that have a `reserve.time`, each with its retention in hours. That is the attribute's value, or the
-    /// recorded retention if that is longer.
+    /// The topics that have a `reserve.time`, each with that time in hours, or with its recorded retention if that is
+    /// longer.
     pub(crate) fn reserve_times(&self) -> impl Iterator<Item = (String, i64)> {
         let mut names = self
             .topics
@@ -139,11 +136,11 @@ impl Retention {
         Ok(count_below(&self.store, topic, &low_watermark))
     }
 
-    /// Whether this store was restored from a backup. Its retention times may then be outdated and too short. So
-    /// archived topics do not expire until an operator takes over the archive with `mqadmin archive adopt`.
+    /// A store that was restored from a backup may have outdated retention times that are too short. So its archived
+    /// topics do not expire until an operator runs `mqadmin archive adopt`.
     fn is_restored(&self) -> bool {
-        // A restore leaves a marker file, which is removed once the journal has recorded the restore. So check the file
-        // first, and then the journal: in that order, one of the two shows the restore.
+        // A restore leaves a marker file, which is removed once the journal has recorded the restore. Check the file
+        // first, or both checks could miss the restore.
         self.log
             .config()
             .store
@@ -158,10 +155,10 @@ impl Retention {
                 .is_some_and(|owner| owner.ownership == Ownership::Restored)
     }
 
-    /// Runs one round of expiry over the topics of a tier. Blocks on the disk or the archive.
+    /// Runs one round. Blocks on the disk or the archive.
     pub(crate) fn expire(&self, tier: Tier) {
-        // Skip the round if metadata cannot be written. Also skip it while a new master's queues lack messages, because
-        // it has yet to fetch the end of its log from a slave or to dispatch it. The search would be unreliable.
+        // Skip the round if metadata cannot be written. Also skip it while a new master has yet to fetch the end of its
+        // log from a slave or to dispatch it, because a search in its incomplete queues would be unreliable.
         if self.log.check_changes_allowed().is_err() || self.log.awaits_messages() {
             return;
         }
@@ -169,8 +166,7 @@ impl Retention {
         if !self.log.catch_up.is_current() {
             return;
         }
-        // `ages` checks the wall clock, and returns the current time with corrections for its known jumps. If the check
-        // fails, expiry is suspended, and `problem` reports why.
+        // If the wall clock fails its check, expiry is suspended, and `problem` reports why.
         let Ok(ages) = self.log.expiry_clock.ages() else {
             return;
         };
@@ -185,8 +181,7 @@ impl Retention {
             .reserve_times()
             .filter(|(topic, _)| self.tier_of(topic) == tier)
             .filter(|(topic, _)| {
-                // A store that was restored from a backup skips its archived topics. A recorded retention of 0 means
-                // that the topic is not archived.
+                // A recorded retention of 0 means that the topic is not archived.
                 !is_restored || self.log.tables().recorded_retention_hours(topic) == 0
             })
         {
@@ -194,8 +189,6 @@ impl Retention {
                 return;
             }
             let cutoff_ms = oldest_kept_ms(&ages, hours);
-            // Skip the topic if its cutoff is still in the same minute as last time, or for the archive in the same
-            // hour.
             if let Some(&previous_cutoff_ms) = last.cutoffs_ms.get(&topic)
                 && is_same_period(tier.period_ms(), previous_cutoff_ms, cutoff_ms)
             {

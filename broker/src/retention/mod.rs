@@ -1,6 +1,5 @@
-//! Per-topic retention. All topics share the commit log, so a topic's messages are removed by raising its low
-//! watermark. That happens when messages are older than the topic's `reserve.time` (expiry), and when an operator
-//! purges them. A watermark consists of a log offset and each queue's first visible offset, and is written to the
+//! Per-topic retention. All topics share the commit log, so expiry and purges remove a topic's messages by raising its
+//! low watermark. A watermark consists of a log offset and each queue's first visible offset, and is written to the
 //! journal.
 //!
 //! | module | what |
@@ -36,7 +35,7 @@ pub(crate) struct Retention {
     pub(crate) metadata: Arc<Metadata>,
     pub(crate) positions: Arc<Positions>,
     pub(crate) stopping: CancellationToken,
-    /// The last round of expiry, for local messages and for those in the archive.
+    /// The last round of expiry in each tier.
     pub(crate) rounds: Mutex<BTreeMap<Tier, expiry::Round>>,
 }
 
@@ -54,11 +53,11 @@ impl Retention {
             return Err(Refusal::no_topic(topic));
         }
         let (_, count) = self.remove(topic, before_ms, &Corrections::default())?;
-        // Messages below the watermark can be recovered from the archive for a grace period. That is meant for expired
-        // messages, so `record_purge` ends it for the purged ones.
+        // Expired messages can be recovered from the archive for a grace period. `record_purge` ends that period for
+        // the purged messages.
         //
-        // Normally those are all messages below the watermark. But if this purge has removed nothing, expiry may
-        // already have raised the watermark past `before_ms`. Then only the messages before that time count as purged.
+        // Normally all messages below the watermark count as purged. But if this purge has removed nothing, expiry may
+        // already have raised the watermark past `before_ms`. Then only the messages before that time count.
         let purged_only_before_ms = if count == 0 { before_ms } else { None };
         let change = self.log.record_purge(topic, purged_only_before_ms)?;
         tracing::info!(topic, before_ms, count, "topic purged");
@@ -74,8 +73,7 @@ impl Retention {
         corrections: &Corrections,
     ) -> Result<(PendingChange, i64), Refusal> {
         // The search for the watermark runs without the journal's lock (`writer`), so the topic may be deleted
-        // meanwhile. Remember the log's end, to detect a deletion after that offset. Read the end under the lock, so
-        // that no deletion is half done.
+        // meanwhile. Remember the log's end to detect that. Read it under the lock, so that no deletion is half done.
         let log_end_before = self.log.writer().map(|_writer| self.log.end())?;
         let low_watermark = match before_ms {
             Some(time_ms) => self.watermark_at(topic, time_ms, corrections)?,
@@ -83,8 +81,8 @@ impl Retention {
         };
         let durability = self.log.capture_durability().with_forced_fsync();
         let mut writer = self.log.writer()?;
-        // Write nothing if no queue loses a message, or if the topic was deleted during the search: the old queue
-        // offsets would then hide messages of a new topic with the same name.
+        // Write nothing if no queue loses a message, or if the topic was deleted during the search. After a deletion,
+        // the old queue offsets would hide messages of a new topic with the same name.
         if low_watermark.first_offsets.is_empty()
             || self.store.is_deleted(topic, PhysicalOffset(log_end_before))
         {

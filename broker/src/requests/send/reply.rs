@@ -136,9 +136,9 @@ impl Reply<'_> {
             .producer_client(client)
             .filter(|connection| !connection.is_closed());
         let request_connection = clients.requester_connection(client);
-        // Two connections may claim the client id: the one that sent a producer heartbeat, and the one that sent the
-        // request message. With access control, prefer the latter: sending required permission, while any client can
-        // put any id in a heartbeat.
+        // Two connections may claim the client id: one sent a producer heartbeat, and the other sent the request
+        // message. With access control, prefer the request's connection, because sending required permission, while any
+        // client can put any id in a heartbeat.
         let connection = if self.broker.access.is_some() {
             request_connection.or(heartbeat_connection)
         } else {

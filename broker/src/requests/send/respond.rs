@@ -1,5 +1,5 @@
-//! Decides how each send of a connection is answered. The answer goes out at once, or waits for durability or for the
-//! registration of a topic that the send has created. A send may also be forwarded to the master, or parked.
+//! Decides whether each send of a connection is answered at once, answered after a wait, forwarded to the master, or
+//! parked.
 
 use std::sync::Arc;
 

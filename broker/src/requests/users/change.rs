@@ -1,7 +1,6 @@
 //! Handles requests that change users and their access policies (RocketMQ's ACL 2.0).
 //!
-//! Only a master makes such a change. It writes to the catalog if the cluster has one, and otherwise to its own user
-//! table.
+//! Only a master makes such a change, in the catalog if the cluster has one, and otherwise in its own user table.
 //!
 //! Admin tools send the same request to each member of the set. A slave forwards it to the master, which therefore
 //! sees *repeats* of one request; these must be harmless.
@@ -62,7 +61,6 @@ pub(crate) fn change(cx: &mut RequestContext<'_, '_>, command: Command) -> Resul
     })
 }
 
-/// On the master: handles a change that a slave has forwarded.
 pub(crate) fn change_for_slave(
     broker: &Arc<Broker>,
     envelope: &Command,
@@ -98,18 +96,16 @@ pub(crate) fn change_for_slave(
     })
 }
 
-/// Whether a request may be a repeat of a change that has already been applied.
-///
 /// A change can lock out its own sender: a tool that has changed its password at one member still signs with the old
-/// password at the next. A possible repeat is therefore passed to [`change`] even if access control refuses it, and is
-/// checked again there.
+/// password at the next. So a possible repeat is passed to [`change`] even if access control refuses it, and is checked
+/// again there.
 pub(crate) fn may_be_repeat(broker: &Broker, request: &Command) -> bool {
     let users = broker.replication.users.as_ref();
     users.is_some_and(|users| repeat_hash(request).is_some_and(|hash| users.was_changed_by(hash)))
 }
 
-/// A hash by which a repeated request is recognised. Only the requests listed here need one: tools send them to each
-/// member, and they can revoke the sender's own rights.
+/// The hash that identifies a repeat. Only the requests listed here need one, because tools send them to each member,
+/// and they can revoke the sender's own rights.
 fn repeat_hash(request: &Command) -> Option<RequestHash> {
     if !matches!(
         request.code,
@@ -182,14 +178,14 @@ impl ClientChange<'_> {
             .as_ref()
             .ok_or_else(UserError::switched_off)?;
         let hash = repeat_hash(self.request);
-        // The name servers make the change durable, so no slave is required. The `PendingChange` returned below only
-        // delays the answer until the slaves that are connected have the change.
+        // The name servers make the change durable, so no slave is required. The answer waits only for the slaves that
+        // are connected.
         let durability = log.capture_durability().allow_without_slave();
         // The closure returns whether it has applied the request.
         let changed = catalog.change_users(|users, broker_accounts| {
-            // If the sender of a repeat no longer has access, the repeat succeeds without being applied: the first
-            // request may have revoked that access. Any other repeat is applied again, because a change made through
-            // another broker set may have undone the first request.
+            // The first request may have revoked its sender's access. Its repeat then succeeds without being applied.
+            // Any other repeat is applied again, because a change made through another broker set may have undone the
+            // first request.
             if local_users.is_repeat(hash)
                 && access::check(self.broker, self.address, self.request).is_err()
             {

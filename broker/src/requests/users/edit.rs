@@ -70,8 +70,8 @@ impl Edit<'_> {
     fn create(&self, users: &mut Users, is_signed_by_admin: bool) -> Result<(), Refusal> {
         let user = self.parse_user()?;
         self.refuse_plain_account(&user.username)?;
-        // Detect a repeat: create the user in an empty table, and compare its password, type and status with those of
-        // the existing user.
+        // To detect a repeat, create the user in an empty table, and compare its password, type and status with those
+        // of the existing user.
         let mut trial_table = Users::default();
         let already_exists = trial_table.create(&user, is_signed_by_admin).is_ok()
             && trial_table.has_same_login(users, &user.username);
@@ -92,7 +92,7 @@ impl Edit<'_> {
         if !self.broker_accounts.iter().any(|account| account == name) {
             return change(users);
         }
-        // `name` is a broker's account. Try the change on a copy, and accept it only if it leaves the user as it was.
+        // Try the change on a copy, and accept it only if it leaves the user as it was.
         let mut changed = users.clone();
         change(&mut changed)?;
         if changed.has_same_login(users, name) {
