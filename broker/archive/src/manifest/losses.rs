@@ -1,9 +1,9 @@
-//! The set of queue offsets whose messages are missing from a topic's archive. Readers skip these offsets.
+//! The queue offsets whose messages are missing from a topic's archive. Readers skip these offsets.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// The most ranges that are kept, in all queues together. Further ranges are discarded, to keep the manifest small.
+/// The limit for all queues together. Further ranges are discarded, to keep the manifest small.
 const MAX_RANGES: usize = 5_000;
 
 /// Consecutive offsets of one queue.

@@ -1,4 +1,4 @@
-//! A topic's low watermark, below which its messages are hidden from readers.
+//! A topic's low watermark.
 
 use std::collections::BTreeMap;
 
@@ -9,8 +9,8 @@ pub struct LowWatermark {
     pub below: i64,
     /// The store time that corresponds to `below`.
     pub before_ms: i64,
-    /// The first readable offset of each queue, by queue id. Storing these avoids a search in the archive. If this
-    /// `LowWatermark` is an update to be merged with `raise`, the map has only the queues whose first offset changes.
+    /// The first readable offset of each queue, by queue id. Storing these avoids a search in the archive. In an update
+    /// for `raise`, the map has only the queues whose first offset changes.
     pub first_offsets: BTreeMap<i32, i64>,
 }
 
@@ -19,9 +19,8 @@ impl LowWatermark {
     /// which is a journal record and not a message.
     pub const LOWEST: i64 = 1;
 
-    /// Splits the low watermark into one or more parts with at most `max_queues` queues each, because the broker stores
-    /// it in journal records of limited size. Every part has the same `below` and `before_ms`, so merging the parts
-    /// with `raise` gives the original.
+    /// Splits the low watermark into one or more parts with at most `max_queues` queues each, because journal records
+    /// have a limited size. Merging the parts with `raise` gives the original.
     #[must_use]
     pub fn split(&self, max_queues: usize) -> Vec<Self> {
         let part = |first_offsets: &[(i32, i64)]| Self {

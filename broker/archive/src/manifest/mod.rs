@@ -35,8 +35,8 @@ pub struct TopicManifest {
     pub gone_below: i64,
     /// The archived offsets, by queue id.
     pub queues: BTreeMap<i32, Range<i64>>,
-    /// The first and the last segment above the low watermark. A restore notices any other missing segment by the gap
-    /// between its neighbours, but needs this field to notice that one of these two is missing.
+    /// The first and the last segment above the low watermark. A restore normally notices a missing segment by the gap
+    /// between its neighbours, but these two lack a neighbour on one side.
     pub boundary_segments: Vec<Segment>,
     /// The broker has given up uploading the messages below this log offset.
     pub skipped_to: i64,
@@ -48,8 +48,8 @@ pub struct TopicManifest {
     /// period has passed for the segments up to that log offset.
     pub expired: BTreeMap<i64, Duration>,
     /// A broker that takes over another broker's archive abandons the segments beyond the end of its own list. This
-    /// maps their upload ids to the log offset of that end. A restore ignores them once the new owner has archived past
-    /// that offset.
+    /// maps their upload ids to the log offset at which that list ended. A restore ignores them once the new owner has
+    /// archived past that offset.
     pub abandoned: BTreeMap<u64, i64>,
 }
 

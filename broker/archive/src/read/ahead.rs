@@ -16,13 +16,12 @@ const MAX_DISTANCE: usize = 6 << 20;
 /// The distance grows by this factor with each block that a consumer enters.
 const GROWTH_FACTOR: usize = 4;
 const BLOCKS_PER_REQUEST: usize = 4;
-/// Read-ahead covers at most this many segments.
 const MAX_SEGMENTS: usize = 16;
 /// A consumer that has not read for this long gives up its share of the cache.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_STREAMS: usize = 1024;
 
-/// The state of one consumer that reads a queue sequentially.
+/// One consumer that reads a queue sequentially.
 struct Stream {
     block_length: usize,
     distance: usize,
@@ -41,8 +40,8 @@ impl Streams {
         self.0.hasher().hash_one((topic, queue_id, offset))
     }
 
-    /// Returns the number of streams if their current blocks fill more than half of the cache. Current and prefetched
-    /// blocks may then evict each other.
+    /// Returns the number of streams if their current blocks fill more than half of the cache, because current and
+    /// prefetched blocks may then evict each other.
     fn count_if_cache_is_tight(&self, cache_bytes: usize) -> Option<usize> {
         let bytes: usize = self
             .0

@@ -21,7 +21,6 @@ pub(super) type Key = (u64, usize);
 
 type LoadResult<T> = Result<Arc<T>, Arc<io::Error>>;
 
-/// A part as a reader gets it: either the result of its load, or a future for that result.
 pub(super) enum Part<T> {
     Loaded(LoadResult<T>),
     Loading(Shared<oneshot::Receiver<LoadResult<T>>>),

@@ -34,8 +34,8 @@ impl Reader {
         let Some(previous) = topic.segments[..next_segment].last() else {
             return Ok(Some(Gap::AtStart));
         };
-        // The previous segment knows where the queue ended before the gap, but may have no record of the queue.
-        // A second search therefore finds the segment with the last message before the gap.
+        // The previous segment knows where the queue ended before the gap, but may have no record of the queue. So
+        // search again, for the segment with the last message before the gap.
         let last_before_gap = self
             .loader
             .open(topic.name, previous)

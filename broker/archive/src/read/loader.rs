@@ -1,7 +1,6 @@
 //! Downloads and caches parts of segments.
 //!
-//! The number of concurrent storage requests is limited. Each runs as its own task, so it completes even if its reader
-//! has given up.
+//! Each storage request runs as its own task, so it completes even if its reader has given up.
 
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
@@ -29,13 +28,11 @@ const MAX_RUNNING: usize = 32;
 /// Read-ahead stops at this many outstanding requests, so that the rest of `MAX_RUNNING` stays free for blocks that are
 /// needed now.
 const MAX_OUTSTANDING_FOR_READ_AHEAD: usize = 24;
-/// The most running requests for one segment, so that a stalled segment cannot hold up the reads of others.
+/// Keeps a stalled segment from holding up the reads of other segments.
 const MAX_RUNNING_PER_SEGMENT: usize = 24;
-/// How long `open_promptly` waits for a segment's index. Its caller, a binary search over segments, then tries another
-/// segment.
 const PROMPT_OPEN_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_SUSPECT_SEGMENTS: usize = 4096;
-/// Maximum number of requests that are running or queued.
+/// Counts both running and queued requests.
 const MAX_OUTSTANDING: usize = 4096;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 const FAILURE_REPORT_PERIOD: Duration = Duration::from_secs(60);
@@ -81,10 +78,9 @@ pub(super) struct Loader {
     pages: Arc<Cache<Page>>,
     blocks: Arc<Cache<Block>>,
     spill: Option<Arc<Spill>>,
-    /// One permit for each request that is running or queued.
     outstanding: Arc<Semaphore>,
     running: Semaphore,
-    /// The concurrency limit of each segment that has requests, by segment id.
+    /// By segment id, for the segments that have requests.
     running_by_segment: Mutex<HashMap<u64, Weak<Semaphore>>>,
     /// Segments whose index failed to load, or loaded too slowly. A successful request removes its segment from the
     /// set.
@@ -251,8 +247,8 @@ impl Loader {
         self.blocks.find(key).unwrap_or_else(|| {
             if self.spill_containing(key).is_none() {
                 self.thrashing.lock().record_miss(key, offset);
-                // Ask for the largest spill file, because the number of consumers is unknown: read-ahead counts them,
-                // but forgets those that pull rarely.
+                // Ask for the largest spill file, because the number of consumers is unknown: read-ahead's count omits
+                // those that pull rarely.
                 if self.is_thrashing() {
                     self.activate_spill(usize::MAX);
                 }
@@ -330,7 +326,6 @@ impl Loader {
         });
     }
 
-    /// Spawns a request for `length` bytes, which waits for its permits and completes the claims with its result.
     fn spawn_request<T: Send + Sync + 'static>(
         self: &Arc<Self>,
         segment_id: u64,
@@ -413,7 +408,7 @@ impl Loader {
         }
         stats.read_bytes += length;
         self.suspect_segments.lock().remove(&segment_id);
-        // This request has succeeded. Clear the last failure if the success shows that its cause is gone:
+        // Clear the last failure if this success shows that its cause is gone:
         // - An error about damage is kept, since the damage may be in a block that this request did not read.
         // - An error about a missing or forbidden object is cleared only by a success in the same segment.
         // - Any other error is taken as an outage, which any success ends.

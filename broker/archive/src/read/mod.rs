@@ -1,7 +1,4 @@
 //! The archive's `Reader`, which finds messages by queue offset, with a binary search over the segments' indexes.
-//!
-//! A *part* is what is downloaded and cached as a unit: a segment's index, a page or a block. If the cache cannot hold
-//! the current blocks of all consumers, blocks *spill* into a temporary file.
 
 mod ahead;
 mod cache;
@@ -148,16 +145,15 @@ impl Reader {
                     opened,
                 }));
             }
-            // The queue's last offsets in this segment had no intact message, so continue in later segments.
+            // The queue's last offsets in this segment have no intact message, so continue in later segments.
             offset = opened.index.end_of(queue_id);
             low = segment + 1;
         }
         Ok(None)
     }
 
-    /// Finds the first segment, from position `low` on, in which a queue ends after `offset`. Returns the segment with
-    /// its position in the list. An unreadable segment makes the binary search fail only if that segment may contain
-    /// the offset.
+    /// Finds the first segment, from position `low` on, in which a queue ends after `offset`, and returns it with its
+    /// position. An unreadable segment makes the search fail only if that segment may contain the offset.
     async fn first_ending_after(
         &self,
         topic: Topic<'_>,
@@ -182,8 +178,8 @@ impl Reader {
         Ok(found)
     }
 
-    /// Opens the middle one of these segments, and returns it with its position. If that fails or stalls, tries
-    /// segments at doubling distances on both sides too, and returns the first that opens. So one bad segment does not
+    /// Opens the middle segment of `positions`, and returns it with its position. If that fails or stalls, also tries
+    /// segments at doubling distances on both sides, and returns the first that opens, so that one bad segment does not
     /// stop the binary search.
     async fn open_near_middle(
         &self,

@@ -1,5 +1,4 @@
-//! Searches a topic's archived messages by store time, by commit log offset and by key. Indexes and key tables narrow
-//! the search to the few blocks that must be downloaded.
+//! Searches a topic's archived messages by store time, by commit log offset and by key.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -42,7 +41,6 @@ impl KeyQuery<'_> {
     }
 }
 
-/// The newest records that a search has found, by log offset.
 #[derive(Default)]
 struct NewestMatches {
     records: BTreeMap<i64, Bytes>,
@@ -58,7 +56,7 @@ impl NewestMatches {
 
     fn add(&mut self, log_offset: i64, record: &[u8], max: usize) {
         self.bytes += record.len();
-        // A copy, so that the record does not keep its block in memory.
+        // Copy the record, so that it does not keep its block in memory.
         self.records
             .insert(log_offset, Bytes::copy_from_slice(record));
         while (self.records.len() > max || self.bytes > MAX_RESULT_BYTES)
@@ -155,7 +153,8 @@ impl Reader {
     }
 
     /// Finds the newest `query.max` records with a key, and returns them in log order. Searches at most
-    /// `MAX_SEARCHED_SEGMENTS` segments; if they have no match and older segments remain, fails with `QuotaExceeded`.
+    /// `MAX_SEARCHED_SEGMENTS` segments, and fails with `QuotaExceeded` if they have no match and older segments
+    /// remain.
     pub async fn find_by_key(
         &self,
         topic: Topic<'_>,
@@ -227,8 +226,7 @@ impl Reader {
         Ok((opened, block_numbers))
     }
 
-    /// Keeps the blocks that may contain `hash`: a block stays if the key table lists it for that hash, or if its keys
-    /// were left out of the table.
+    /// Keeps the blocks that may contain `hash`.
     async fn filter_by_key_table(
         &self,
         opened: &OpenSegment,

@@ -1,6 +1,7 @@
-//! A temporary local file that caches compressed blocks downloaded from the archive. A consumer needs its current block
-//! for many pulls. Without the file, an evicted block would be downloaded again for each pull. The file is a ring of
-//! fixed-size slots, and a block's checksum reveals whether its slot was overwritten during a read.
+//! A temporary local file that caches compressed blocks. A consumer needs its current block for many pulls, so without
+//! the file, an evicted block would be downloaded again for each pull.
+//!
+//! The file is a ring of fixed-size slots. A block's checksum reveals whether its slot was overwritten during a read.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -59,7 +60,6 @@ impl Spill {
         })
     }
 
-    /// Starts spilling, and grows the ring to serve this many consumers.
     pub(super) fn activate(self: &Arc<Self>, consumers: usize, runtime: &Handle) {
         let mut ring = self.ring.lock();
         let ring = ring.get_or_insert_with(|| {
@@ -99,8 +99,8 @@ impl Spill {
             .is_some()
     }
 
-    /// Stores a block, with blocking I/O. A failure is ignored: it only costs another download, and the broker's health
-    /// check reports frequent repeated downloads.
+    /// Stores a block, with blocking I/O. A failure is ignored, because it only costs another download, and the
+    /// broker's health check reports thrashing.
     pub(super) fn put(&self, key: Key, compressed: &[u8]) {
         if compressed.len() <= SLOT_LENGTH && self.try_put(key, compressed).is_none() {
             self.with_ring(|ring| ring.slots.remove(&key));

@@ -47,8 +47,8 @@ impl ThrashingDetector {
         }
     }
 
-    /// Called when blocks begin to spill. Each evicted block must be downloaded once more to get into the spill file,
-    /// and that download should not count as thrashing.
+    /// Call this when blocks begin to spill. Each evicted block must be downloaded once more to get into the spill
+    /// file, and that download should not count as thrashing.
     pub(super) fn forget_misses(&mut self) {
         self.last_miss_offsets.clear();
     }

@@ -27,7 +27,7 @@ pub struct Block {
 }
 
 impl Block {
-    /// Decompresses a block and verifies it against its index entry. The error describes the damage.
+    /// The error describes the damage.
     pub(crate) fn decompress(info: &BlockInfo, compressed: &[u8]) -> Result<Self, String> {
         let damaged = |how| {
             format!(

@@ -18,7 +18,7 @@ const CHUNK_LENGTH: u64 = 4 << 20;
 pub struct Description {
     /// The topic of its records.
     pub topic: String,
-    /// The segment's log range, length and time range, as the broker keeps them in its list of segments.
+    /// The segment's log range, length and time range.
     pub segment: Segment,
     /// Each queue's id, and the range of its queue offsets in this segment. The range is empty if the queue has no
     /// record here.

@@ -13,10 +13,8 @@ use crate::storage::Storage;
 const TRAILER_LENGTH: usize = 16;
 /// Enough for a million blocks. Limits how much is read if the trailer is damaged.
 const MAX_INDEX_LENGTH: u32 = 80 << 20;
-/// The flag of a block whose keys are not in the key table.
 const FLAG_KEYS_OMITTED: u8 = 1;
 
-/// A block's entry in the index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct BlockInfo {
     pub(crate) queue_id: i32,
@@ -34,7 +32,7 @@ pub(crate) struct BlockInfo {
     pub(crate) compressed_length: u32,
     pub(crate) checksum: u32,
     pub(crate) keys_omitted: bool,
-    /// The block's byte position in the object. It is not stored, since the blocks are contiguous.
+    /// The block's byte position in the object. The index does not store it, since the blocks are contiguous.
     pub(crate) position: u64,
 }
 

@@ -82,7 +82,6 @@ fn pack_entry(hash: u32, block: usize) -> u64 {
     (u64::from(hash) << 32) | block as u64
 }
 
-/// Collects the entries of the key table while a segment is written.
 #[derive(Default)]
 pub(super) struct KeyTable(Vec<u64>);
 

@@ -43,8 +43,7 @@ pub struct Segment {
     pub last_ms: i64,
     /// The size of the object in bytes.
     pub length: u64,
-    /// The combined size of the index and the trailer at the object's end. Knowing it lets a reader fetch both with one
-    /// request.
+    /// The combined size of the index and the trailer, so that a reader can fetch both with one request.
     pub index_length: u32,
 }
 
