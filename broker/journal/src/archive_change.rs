@@ -7,8 +7,8 @@ use minimq_archive::{LowWatermark, QueueRange, Segment};
 
 use crate::change::{Change, Decoder, Encoder};
 
-/// Identifies the archive that the table describes. An archive has a *marker*, an object with its owner's id. A broker
-/// set may write to the archive only if the marker holds this `id`.
+/// Identifies the archive that the table describes. A broker set may write to the archive only if the archive's
+/// *marker* object holds this `id`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ArchiveOwner {
     pub id: u64,
@@ -18,7 +18,7 @@ pub struct ArchiveOwner {
 /// How far this broker set has established that it owns the archive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ownership {
-    /// The id is chosen, but the marker is possibly not written yet.
+    /// The id is chosen, but the marker may not be written yet.
     Claimed = 0,
     /// The marker is written. From now on, a missing marker means that the setting `archiveLocation` is wrong.
     Marked = 1,
@@ -58,14 +58,14 @@ pub enum ArchiveEdit {
     Retired(Vec<Segment>),
     /// The objects of the retired segments with these upload ids are deleted.
     Deleted(Vec<u64>),
-    /// A message is *lost* if the archive should have it but does not. `total` counts all lost messages. The broker has
-    /// given up uploading the messages below the log offset `skipped_to`.
+    /// `total` counts all *lost* messages, which the archive should have but does not. The broker has given up
+    /// uploading the messages below the log offset `skipped_to`.
     Lost { skipped_to: i64, total: i64 },
     /// The messages at these queue offsets are lost.
     Skipped(QueueRange),
     /// The archive has these previously lost messages again.
     Regained(QueueRange),
-    /// The messages below this point were purged, so the topic's low watermark can never be lowered below it.
+    /// The messages below this point were purged, so the topic's low watermark can never be lowered past it.
     Purged(LowWatermark),
     /// The topic's messages in this range of log offsets are read from the archive. A restore has dropped them from the
     /// local consume queues, so that the queues can continue after the archive's newer messages.
@@ -122,8 +122,8 @@ impl ArchiveEdit {
 
     pub(crate) fn encode<'r, 'o>(&self, out: &'r mut Encoder<'o>) -> &'r mut Encoder<'o> {
         match self {
-            // These edits never get here: `Change::encode` writes them as older kinds of change, so that earlier
-            // releases can read the journal.
+            // `Change::encode` writes these edits as older kinds of change, so that earlier releases can read the
+            // journal.
             Self::Purged(_) | Self::Skipped(_) | Self::Regained(_) => {
                 unreachable!("it is stored in disguise")
             }

@@ -11,8 +11,8 @@ pub enum CatalogCopyEdit {
     /// Marks the copy as having all entries of this catalog version.
     Complete(Version),
     /// Removes all entries except the broker's configuration keys, because the set has left the catalog. The catalog's
-    /// settings stay in effect: topics and groups are in their own tables, but only this copy holds the configuration
-    /// keys.
+    /// settings must stay in effect. Topics and groups are also in their own tables, but the configuration keys are
+    /// only in this copy.
     Clear,
 }
 

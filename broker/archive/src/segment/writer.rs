@@ -12,8 +12,8 @@ use super::keys::{KeyTable, hash_of_key, hash_of_log_offset, keys_of};
 use super::{BLOCK_LENGTH, Segment, signature};
 
 /// If a block has fewer bytes of records per key than this, its keys are left out of the key table, and every search by
-/// key has to read the block. Without this limit, messages with very many keys could make the table, which is sorted in
-/// memory, larger than the records.
+/// key has to read the block. Otherwise messages with very many keys could make the table, which is sorted in memory,
+/// larger than the records.
 const MIN_BYTES_PER_KEY: usize = 24;
 
 /// Packs records into a segment. It keeps one block and the key table in memory, and does no I/O.
@@ -102,9 +102,9 @@ impl SegmentWriter {
         mem::take(&mut self.out).into()
     }
 
-    /// Returns the remaining bytes and the segment's metadata. `ends` must have the id and the next offset of every
-    /// archived queue of the topic, even if the queue has no record in this segment: readers binary-search the segments
-    /// by these offsets.
+    /// Returns the remaining bytes and the segment's metadata. `ends` must have the id and the next offset of each of
+    /// the topic's archived queues, even of those without a record in this segment, because readers binary-search the
+    /// segments by these offsets.
     #[must_use]
     pub fn finish(mut self, ends: &[(i32, i64)]) -> (Bytes, Segment) {
         self.close_block();

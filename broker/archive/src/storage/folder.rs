@@ -1,5 +1,5 @@
-//! The file system backend for archives and backups: each object is a file below a root folder. A write goes to a
-//! temporary file, which is fsynced and then linked or renamed to its final name, so an object appears atomically.
+//! The file system backend: each object is a file below a root folder. A write goes to a temporary file, which is
+//! fsynced and then linked or renamed to its final name, so an object appears atomically.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -40,8 +40,8 @@ fn create_subfolder(folder: &Path) -> io::Result<()> {
     }
 }
 
-/// Replaces a `NotFound` error with one that says that the folder is gone, perhaps only unmounted. Callers would
-/// otherwise conclude that one object is lost.
+/// Replaces a `NotFound` error, from which callers would conclude that one object is lost. In fact the whole folder is
+/// gone, or perhaps only unmounted.
 fn explain_missing_folder(error: io::Error) -> io::Error {
     match error.kind() {
         io::ErrorKind::NotFound => {
@@ -69,8 +69,8 @@ struct TemporaryFile {
 }
 
 impl TemporaryFile {
-    /// Creates the file under a random temporary name: a master and its slaves share the folder, and may write the same
-    /// object at once.
+    /// The temporary name is random, because a master and its slaves share the folder and may write the same object at
+    /// once.
     fn create(path: PathBuf) -> io::Result<Self> {
         let temporary = path.with_added_extension(format!("{:016x}.tmp", fastrand::u64(..)));
         let file = File::create(&temporary).map_err(explain_missing_folder)?;

@@ -1,5 +1,4 @@
-//! Paginated listing for the archive's file system backend: lists the files below a folder in name order. Symbolic
-//! links are followed, as they are by reads.
+//! Lists the files below a folder in name order, one page at a time. Symbolic links are followed, as they are by reads.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -7,7 +6,7 @@ use std::{fs, io};
 
 use super::{Object, Page, PageRequest};
 
-/// Lists one page of files. The request's `token` is the last name of the previous page.
+/// The request's `token` is the last name of the previous page.
 pub(super) fn list_page(root: &Path, request: &PageRequest) -> io::Result<Page> {
     let mut walk = Walk {
         root,
@@ -100,8 +99,8 @@ fn target_metadata(path: &Path) -> io::Result<Option<fs::Metadata>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         metadata => return metadata.map(Some),
     }
-    // The path was not found: check whether it or an ancestor is a broken link. `components()` removes a trailing
-    // slash, which would make `is_symlink` follow the link.
+    // Check whether the missing path or an ancestor is a broken link. `components()` removes a trailing slash, which
+    // would make `is_symlink` follow the link.
     let mut ancestors = path.components().as_path().ancestors();
     match ancestors.find(|path| path.is_symlink() && !path.exists()) {
         Some(link) => Err(io::Error::other(format!(

@@ -45,8 +45,8 @@ impl<'a> Location<'a> {
         Ok(Self::Folder(Path::new(input)))
     }
 
-    /// The `s3://` URL of this location with its path percent-encoded, where earlier releases wrote backups. `None` for
-    /// a folder, or if no character needs encoding.
+    /// This location as a URL with a percent-encoded path, which is where earlier releases wrote backups. `None` for a
+    /// folder, or if no character needs encoding.
     #[must_use]
     pub fn percent_encoded(self) -> Option<String> {
         #[cfg(feature = "s3")]

@@ -1,5 +1,4 @@
-//! Object storage for archives and backups. `Storage` offers one API over three backends: a folder, S3, and an
-//! in-memory simulation. Writes are atomic: an object appears whole or not at all.
+//! Object storage for archives and backups. Writes are atomic: an object appears whole or not at all.
 
 pub mod folder;
 mod folder_listing;
@@ -30,9 +29,8 @@ pub use self::simulated::{Condition, Simulated};
 use self::threads::ArchiveRuntime;
 pub use self::upload::Upload;
 
-/// `Storage::get` refuses longer objects.
 const MAX_SMALL_OBJECT_BYTES: u64 = 1 << 20;
-/// Objects per page of `Storage::objects`. The folder backend walks its folder once for each page.
+/// The folder backend walks its folder once for each page of `Storage::objects`.
 const PAGE_LENGTH: usize = 4096;
 
 /// The error kind for a bucket that does not exist. It is deliberately not `NotFound`, from which callers would
@@ -73,7 +71,7 @@ struct PageRequest {
     folder: String,
     /// The previous page's `next`.
     token: Option<String>,
-    /// The page size. S3 may return fewer, as it has a limit of its own.
+    /// S3 may return fewer, as it has a limit of its own.
     max_objects: usize,
 }
 
@@ -140,7 +138,7 @@ pub struct Object {
 #[derive(Clone)]
 pub struct Storage {
     backend: Arc<dyn Backend>,
-    /// The dedicated thread pool. `None` for simulated storage, so that a simulation stays deterministic.
+    /// `None` for simulated storage, so that a simulation stays deterministic.
     threads: Option<Arc<ArchiveRuntime>>,
     display_name: Arc<str>,
     /// Empty, or ends with a slash.
@@ -214,8 +212,8 @@ impl Storage {
         }
     }
 
-    /// Creates the root folder; call this before the first write. A write creates at most the object's own subfolder.
-    /// So if the root was moved or unmounted, the write fails, and does not silently start a second archive.
+    /// Creates the root folder. Call this before the first write. A write never creates the root, so that it fails
+    /// instead of silently starting a second archive if the root was moved or unmounted.
     pub async fn create(&self) -> io::Result<()> {
         let created = self.backend.create_folder(&self.prefix).await;
         created.map_err(|error| self.operation_error("write", "", &error))
@@ -409,7 +407,7 @@ impl Storage {
         }
     }
 
-    /// Prepends the prefix to a name. Refuses a name that could escape from the storage's root.
+    /// Refuses a name that could escape from the storage's root.
     fn full_name(&self, name: &str) -> io::Result<String> {
         let full_name = format!("{}{name}", self.prefix);
         if full_name

@@ -1,4 +1,4 @@
-//! The S3 backend. It retries the requests of command-line tools, but not those of a broker.
+//! The S3 backend.
 
 use std::io;
 use std::ops::{Range, RangeInclusive};
@@ -34,7 +34,7 @@ pub(super) struct Bucket {
     prefix: String,
     purpose: Purpose,
     timeout: Option<Duration>,
-    /// Whether S3 has ever answered. Before that, a failed connection suggests a wrong setting, so it is not retried.
+    /// Whether S3 has ever answered. Until it has, a failed connection suggests a wrong setting, and is not retried.
     has_answered: Arc<AtomicBool>,
     threads: Arc<ArchiveRuntime>,
 }
@@ -90,10 +90,10 @@ impl Bucket {
         }
     }
 
-    /// Whether to retry after an error. Never for a broker's archive, since the broker retries at a higher level.
+    /// Only command-line tools retry here, because a broker retries at a higher level.
     ///
-    /// The S3 library's own retries are not enough. They are limited to two, so that a mistyped endpoint fails quickly.
-    /// Also, the library does not repeat a conditional write whose connection breaks.
+    /// The S3 library's own retries are not enough. They are limited to two, so that a mistyped endpoint fails quickly,
+    /// and they do not cover a conditional write whose connection breaks.
     fn should_retry(&self, error: &Error) -> bool {
         let is_outage =
             s3_error::is_connection_error(error) && self.has_answered.load(Ordering::Relaxed);
@@ -188,8 +188,8 @@ impl Backend for Bucket {
     }
 }
 
-/// Writes an object with a conditional PUT. If conditional PUTs are disabled, `Fail` falls back to a non-atomic
-/// existence check, and `ReplaceVersion` overwrites unconditionally.
+/// If conditional PUTs are disabled, `Fail` falls back to a non-atomic existence check, and `ReplaceVersion` overwrites
+/// unconditionally.
 async fn put(client: AmazonS3, path: Path, bytes: Bytes, if_exists: IfExists) -> Result<(), Error> {
     let mode = match if_exists.clone() {
         IfExists::Replace => PutMode::Overwrite,

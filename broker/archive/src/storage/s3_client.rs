@@ -1,4 +1,4 @@
-//! Builds the S3 client for archives and backups from the `AWS_…` environment variables, and validates them.
+//! Validates the `AWS_…` environment variables, and builds the S3 client from them.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ pub(super) fn configured_timeout() -> Result<Option<Duration>, String> {
     }
 }
 
-/// Builds the client for a bucket. An error names the setting that is wrong.
+/// An error names the setting that is wrong.
 pub(super) fn client(bucket: &str) -> Result<AmazonS3, String> {
     // The HTTP client needs a process-wide TLS crypto provider. An error means that one is installed already.
     #[allow(

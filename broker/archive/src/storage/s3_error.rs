@@ -8,7 +8,6 @@ use object_store::client::HttpError;
 
 use super::{MISSING_BUCKET, Purpose};
 
-/// The statuses with which S3 asks to try again later.
 const RETRYABLE_STATUSES: [u16; 6] = [408, 429, 500, 502, 503, 504];
 const MAX_SHOWN_CHARS: usize = 300;
 const CREDENTIAL_VARIABLES: [&str; 3] = [
@@ -109,8 +108,8 @@ pub(super) fn explain(error: &Error, bucket: &str, purpose: Purpose) -> io::Erro
 
 /// Shortens text to one line and removes credentials, which a provider may quote in its message.
 fn redacted(text: &str) -> String {
-    // A session token that came from the instance metadata service is in no environment variable, so the loop below
-    // cannot replace it. Instead, cut the text off at the name of the token's HTTP header.
+    // A session token from the instance metadata service is in no environment variable, so the loop below cannot
+    // replace it. Instead, cut the text off at the name of the token's HTTP header.
     let header = text.to_ascii_lowercase().find("x-amz-security-token");
     let mut text = text[..header.unwrap_or(text.len())].to_owned();
     for secret in CREDENTIAL_VARIABLES.into_iter().flat_map(std::env::var) {

@@ -16,7 +16,8 @@ pub(super) struct ArchiveRuntime {
     /// Started on first use, since most brokers never archive anything.
     runtime: Mutex<Option<Runtime>>,
     /// One permit per blocking thread, so that excess calls wait here and not in tokio's queue of blocking tasks. A
-    /// call that is cancelled here frees its buffers at once; tokio's queue would keep them until a thread is free.
+    /// call that is cancelled here frees its buffers at once, whereas tokio's queue would keep them until a thread is
+    /// free.
     blocking_permits: Arc<Semaphore>,
 }
 

@@ -1,4 +1,4 @@
-//! Streams a large object to the archive's storage as a multipart upload, buffering one part at a time.
+//! Streams a large object to the storage as a multipart upload, buffering one part at a time.
 
 use std::{io, mem};
 
@@ -14,7 +14,7 @@ const PART_LENGTH: usize = 8 << 20;
 pub struct Upload {
     storage: Storage,
     name: String,
-    /// `None` until the first part is full: a short object takes a single request.
+    /// `None` until the first part is full, so that a short object takes a single request.
     multipart: Option<Box<dyn MultipartUpload>>,
     buffered: Vec<Bytes>,
     buffered_length: usize,

@@ -1,9 +1,9 @@
 //! Merges the segments of one topic for a scan, so that the visitor gets each message once. The merge advances through
 //! the log offsets, and keeps a segment open while it covers the current offset.
 //!
-//! Segments overlap if an upload was repeated, and then have the same records. They also overlap if a broker was
-//! restored from a backup while the original broker kept running. Such segments have different records at the same
-//! offsets, so only byte-identical records count as duplicates.
+//! Segments overlap if an upload was repeated, in which case they have the same records. They also overlap if a broker
+//! was restored from a backup while the original broker kept running, in which case they have different records at the
+//! same offsets. So only byte-identical records count as duplicates.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -16,7 +16,7 @@ use crate::segment::{BlockInfo, Segment};
 use crate::storage::Storage;
 
 pub(super) struct Merge<'v, V> {
-    /// A *source* is the cursor of an open segment.
+    /// The cursors of the open segments.
     sources: Vec<SegmentCursor>,
     /// The messages below this log offset are purged or being deleted, and are not visited.
     start: i64,
@@ -46,8 +46,8 @@ impl<'v, V: Visitor> Merge<'v, V> {
         })
     }
 
-    /// Adds a segment, after visiting all messages before its start. Segments must be added in the order of their
-    /// object names, which sorts them by start offset.
+    /// Adds a segment, after visiting all messages before its start. Segments must be added in the order of their start
+    /// offsets, which is also the order of their object names.
     pub(super) async fn add(
         &mut self,
         segment: &Segment,
@@ -79,8 +79,7 @@ impl<'v, V: Visitor> Merge<'v, V> {
         Ok(self.tally.finish())
     }
 
-    /// Visits all messages below the log offset `target`. Each step runs to the nearest end of an open segment, visits
-    /// that range queue by queue, and closes the segments that end there.
+    /// Visits all messages below the log offset `target`, in steps that stop at the nearest end of an open segment.
     async fn advance_to(&mut self, target: i64) -> io::Result<()> {
         while self.position < target {
             let ends = self.sources.iter().map(|source| source.segment.to);
@@ -133,8 +132,8 @@ impl<'v, V: Visitor> Merge<'v, V> {
         }
     }
 
-    /// Loads blocks until each source has a next record or is exhausted. The messages of a block that the visitor does
-    /// not want are only counted. Such a block is not read if its index entry is enough for an exact count.
+    /// Loads blocks until each source has a next record or is exhausted. A block that the visitor does not want is
+    /// counted without being read, if its index entry gives an exact count.
     async fn load_blocks(&mut self, log_range: &Range<i64>) -> io::Result<()> {
         let is_in_overlap = self.sources.len() > 1;
         for source in &mut self.sources {
@@ -151,8 +150,8 @@ impl<'v, V: Visitor> Merge<'v, V> {
                         is_in_overlap,
                     });
                 } else if let Err(error) = source.load(&block).await {
-                    // The block is unreadable. If it is the queue's first, the tally does not know yet where the queue
-                    // begins. This call records the beginning, so that the block's offsets are reported as missing.
+                    // If the unreadable block is the queue's first, the tally does not know yet where the queue begins.
+                    // Record the beginning, so that the block's offsets are reported as missing.
                     self.tally
                         .expected_offset(block.queue_id, block.first_offset);
                     self.tally.record_unreadable(error)?;

@@ -171,8 +171,7 @@ pub async fn scan(
     for summary in &summaries {
         with_manifest.remove(&summary.folder);
     }
-    // The remaining topics have a manifest but no segment. Report such a topic if its manifest shows that messages are
-    // missing.
+    // The remaining topics have a manifest but no segment.
     for folder in with_manifest {
         let summary = Merge::begin(storage, folder, visitor)
             .await?

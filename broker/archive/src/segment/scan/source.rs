@@ -2,11 +2,11 @@
 //!
 //! Segments may overlap, so a scan merges several cursors. It calls `select` on each, and then repeats:
 //!
-//! 1. While `next_block` offers a block, `load` it. These are separate calls so that the scan can skip a block, such as
-//!    one outside its time range, without reading it.
+//! 1. While `next_block` offers a block, `load` it. These are separate calls so that the scan can skip a block without
+//!    reading it.
 //! 2. `peek` at all cursors, and take the record with the lowest log offset.
-//! 3. Pass that record to `skip_if_equal` of every cursor. This advances the cursor that it came from, and every cursor
-//!    that has a duplicate.
+//! 3. Pass that record to `skip_if_equal` of every cursor, which advances the record's own cursor and those with a
+//!    duplicate.
 
 use std::io;
 use std::ops::Range;
@@ -29,7 +29,6 @@ pub(super) struct SegmentCursor {
     block: Option<Block>,
     /// The queue offset of the next record to return from `block`.
     next_queue_offset: i64,
-    /// Set after a read error. The cursor then offers no more blocks.
     has_failed: bool,
 }
 
@@ -87,7 +86,7 @@ impl SegmentCursor {
         Ok(())
     }
 
-    /// The offsets and store time of the next selected record. `None` if no loaded block has one.
+    /// The next selected record. `None` if no block is loaded, or if the block has no selected record left.
     pub(super) fn peek(&self) -> Option<Entry> {
         let entry = *self
             .block

@@ -71,9 +71,9 @@ impl<'v, V: Visitor> Tally<'v, V> {
         self.connection_failures = 0;
         let expected = self.expected_offset(run.queue_id, run.offsets.start);
         self.skip_to(run.queue_id, run.offsets.start);
-        // Normally the next run should start where this one ends. But overlapping segments may come from two diverged
-        // commit logs, whose runs alternate. Within an overlap, only move the expected offset forward: otherwise the
-        // next run from the log that is further ahead would seem to follow a hole.
+        // The next run should normally start where this one ends. But overlapping segments may come from two diverged
+        // commit logs, whose runs alternate. So within an overlap, the expected offset only moves forward. Otherwise
+        // the next run from the log that is further ahead would seem to follow a hole.
         if !run.is_in_overlap || run.offsets.end > expected {
             self.next_offsets.insert(run.queue_id, run.offsets.end);
         }
