@@ -1,6 +1,6 @@
-//! Implements `mqbroker --restore-archive`. After a broker's store was lost or restored from an old backup, this makes
-//! the messages in its archive readable again. It builds a broker without sockets and background tasks, so that no new
-//! message can take an offset that the archive has already used.
+//! Implements `mqbroker --restore-archive`, which makes a broker's archived messages readable again after its store was
+//! lost or restored from an old backup. It builds a broker without sockets and background tasks, so that no new message
+//! can take an offset that the archive has already used.
 
 use std::sync::Arc;
 
@@ -57,7 +57,8 @@ pub fn restore_archive(
         // Messages from a backup may have been stored under a longer retention time, which they should keep. Record
         // that retention time now, because the next start can no longer tell that the store comes from a backup.
         .and_then(|()| broker.log.write_expiry_edits())
-        // Record a fork now for the same reason: running consumers may have read messages that this store lacks.
+        // Record a fork, because running consumers may have read messages that this store lacks. This cannot wait for
+        // the next start either.
         .and_then(|()| {
             broker.positions.record_fork();
             broker.replication.maintain_journal()
@@ -78,8 +79,8 @@ fn to_start_error(refusal: Refusal) -> StartError {
     StartError::Setting(refusal.remark.into_owned())
 }
 
-/// New records must get log offsets above `archive_end`. If the commit log is empty, makes the log start there, so that
-/// the restore need not pad it up to that offset.
+/// If the commit log is empty, makes it start above `archive_end`. New records must get higher log offsets than
+/// archived ones, so the restore would otherwise have to pad the log.
 fn begin_empty_log(
     settings: &BrokerConfig,
     environment: &Environment,

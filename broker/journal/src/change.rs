@@ -1,7 +1,7 @@
 //! The changes of the broker's metadata tables, and their binary encoding.
 //!
-//! An encoded change is one byte for its kind (the numbers in `encode` and `decode_stored`), followed by its fields.
-//! Integers are varints, and strings and lists have a length prefix. `broker/store/README.md` has the format.
+//! An encoded change is one byte for its kind, followed by its fields. Integers are varints, and strings and lists have
+//! a length prefix. `broker/store/README.md` has the format.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -31,10 +31,9 @@ pub enum Change {
     Topic(DataVersion, FullTopic),
     /// A topic is deleted, together with all groups' offsets in it and all of its messages before this record.
     TopicDeleted(DataVersion, String),
-    /// Raises a topic's low watermark, below which its messages are expired or purged. A watermark at log offset 0
-    /// instead removes the watermark of a deleted topic.
+    /// Raises a topic's low watermark. A watermark at log offset 0 instead removes the watermark of a deleted topic.
     LowWatermarkRaised(String, LowWatermark),
-    /// Changes what decides when messages expire: the retention periods, or the corrections for a wrong clock.
+    /// Changes the retention periods, or the corrections for a wrong clock.
     Expiry(ExpiryEdit),
     /// Brings expired messages back: sets the low watermark of a topic, and of the listed queues, to these values.
     LowWatermarkLowered(String, LowWatermark),
@@ -49,7 +48,7 @@ pub enum Change {
     TopicsVersion(DataVersion),
     Group(DataVersion, FullGroup),
     GroupDeleted(DataVersion, String),
-    /// All quotas that an account has from now on.
+    /// Replaces all quotas of an account.
     AccountQuota {
         account: String,
         attributes: Attributes,
@@ -96,8 +95,8 @@ pub enum Change {
     /// stored.
     TransactionsEnded(Range<i64>),
     /// A delayed or transactional message is delivered by appending a copy of it to the log, and the journal records
-    /// that delivery only later. This change says that unrecorded copies may follow. A new master must scan the log for
-    /// them, so that it does not deliver them again.
+    /// the delivery only later. This change says that such unrecorded copies may follow. A new master must scan the log
+    /// for them, so that it does not deliver the messages again.
     CopiesFollow,
     /// Cancels `CopiesFollow`: the journal now records the delivery of all earlier copies.
     CopiesRecorded,
@@ -398,8 +397,8 @@ impl Encoder<'_> {
         self
     }
 
-    /// Writes a varint: seven bits a byte, the lowest first. This saves space, since offsets are small numbers, and
-    /// there may be millions of them.
+    /// Writes a varint: seven bits a byte, the lowest first. This saves space, since there may be millions of small
+    /// offsets.
     pub(crate) fn number(&mut self, number: i64) -> &mut Self {
         let mut rest = number as u64;
         while rest >= 0x80 {
@@ -450,7 +449,7 @@ impl Encoder<'_> {
         })
     }
 
-    /// The consumer that holds a message (`holder`) is not stored, and is decoded as 0.
+    /// `holder` is not stored, and is decoded as 0.
     fn step(&mut self, step: &Step) -> &mut Self {
         match step {
             Step::Reset(offset) => self.kind(0).number(*offset),

@@ -11,10 +11,9 @@ use crate::gap_file::GapFile;
 use crate::origin::{Origin, is_journal_record};
 use crate::record::Record;
 
-/// Visits the records of a log in order, and finds the gaps that a starting broker would find.
+/// Visits the records of a log in order, and collects the gaps.
 #[derive(Debug)]
 pub struct JournalCheck {
-    /// What earlier startups have recorded: a truncated last record, and the gaps whose loss an operator has accepted.
     gap_file: GapFile,
     records: u64,
     last_record_offset: Option<i64>,
@@ -55,7 +54,6 @@ impl JournalCheck {
                 .gaps
                 .push(Gap::of_record(&range, GapCause::LaterRelease));
         };
-        // If the header's previous record is not the one last seen, a record is missing.
         self.gaps
             .extend(previous_offset.and_then(|last| header.gap_after(last)));
         self.snapshot_offset = Some(header.snapshot).filter(|start| *start >= 0);

@@ -1,13 +1,12 @@
 //! Corrections of store timestamps that come from a wrong wall clock.
 //!
 //! Say a broker's clock is a week behind, and is then set right. A message stored a minute ago now looks a week old,
-//! and would expire prematurely. A `Correction` prevents that: it says that the timestamps in a range of the commit log
-//! may be up to a week too early. Some timestamps in that range may be right, and adding a week could move them into
-//! the future. So a correction also has an upper bound for the shifted time.
+//! and would expire prematurely. A `Correction` prevents that by saying that the timestamps in a range of the commit
+//! log may be up to a week too early. It also has an upper bound for the corrected time, because adding a week to a
+//! timestamp that was right could move it into the future.
 
 use std::ops::Range;
 
-/// Beyond this number, the oldest corrections are merged.
 const MAX_CORRECTIONS: usize = 64;
 
 /// A range of the commit log whose messages may be younger than their store timestamps say.

@@ -1,5 +1,4 @@
-//! Changes of the retention periods and clock corrections, which decide when each part of the log expires. They are
-//! stored as text: see `compat_encoding`.
+//! Changes of the retention periods and clock corrections. They are stored as text: see `compat_encoding`.
 
 use crate::corrections::{Correction, Corrections};
 

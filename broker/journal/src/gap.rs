@@ -18,8 +18,8 @@ pub enum GapCause {
 pub struct Gap {
     /// The log offset of the record; for a deleted snapshot, where the log begins.
     pub at: i64,
-    /// The end offset of the record, if known. It is unknown for a deleted snapshot. It is also unknown for a missing
-    /// record, since the next journal record says only where the missing one starts.
+    /// The end offset of the record. `None` for a deleted snapshot, and for a missing record, since the next journal
+    /// record says only where the missing one starts.
     pub end: Option<i64>,
     pub cause: GapCause,
 }

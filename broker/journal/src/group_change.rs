@@ -2,8 +2,7 @@
 
 use std::collections::BTreeSet;
 
-/// A group has offsets in a topic, but no longer subscribes to it. This change sets or removes its entry in the table
-/// of dropped topics.
+/// Sets or removes the note that a group has offsets in a topic, but no longer subscribes to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DroppedTopic {
     pub group: String,
@@ -72,8 +71,8 @@ impl LateStart {
     }
 }
 
-/// An operator has moved a group's offsets in these queues, and the consumers have not taken over the new offsets yet.
-/// This change adds queues to the table of seeks, or removes some.
+/// Adds queues to the table of seeks, or removes some. A queue is in that table from the time an operator moves the
+/// group's offset there until the consumers use the new offset.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Seek {
     pub group: String,

@@ -74,9 +74,9 @@ impl Origin {
     /// `queue_offset`.
     pub fn implied_change(self, topic: &str, queue_offset: i64) -> Option<Change> {
         match self {
-            // A copied half message takes up a queue offset that identifies no transaction. Ended transactions are
-            // stored as ranges of offsets, so mark this offset as ended; otherwise it would keep two ranges apart for
-            // ever.
+            // A copied half message takes up a queue offset that identifies no transaction. Mark that offset as ended
+            // too, because ended transactions are stored as ranges of offsets, and it would otherwise keep two ranges
+            // apart for ever.
             Self::ContinuesTransaction(_) if topic == name::TRANS_HALF_TOPIC => {
                 Some(Change::TransactionsEnded(queue_offset..queue_offset + 1))
             }

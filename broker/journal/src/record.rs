@@ -41,8 +41,8 @@ impl RecordHeader {
         body
     }
 
-    /// Returns a gap if a record was missed: this record's predecessor lies after `last_read_offset`, the log offset of
-    /// the last record that was read.
+    /// Returns a gap if a record was missed after the last one that was read, which is at the log offset
+    /// `last_read_offset`.
     pub fn gap_after(&self, last_read_offset: i64) -> Option<Gap> {
         (self.previous > last_read_offset).then_some(Gap {
             at: self.previous,

@@ -1,8 +1,8 @@
 //! Detects holes in the archive. Readers get an error at a hole, so that no message is skipped silently.
 //!
 //! Losses are normally recorded with their queue offsets, so any other gap is a hole. Earlier releases record only the
-//! number of lost messages (*unlocated* losses). For a topic with such losses, `exceeds_unlocated_losses` judges a gap
-//! by its position and size.
+//! number of lost messages (*unlocated* losses), so a gap in a topic with such losses is judged by its position and
+//! size.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -84,8 +84,8 @@ impl ArchiveReads {
         self.holes.lock().clone()
     }
 
-    /// Skips any recorded losses at `position`. Returns true if the resulting offset should be in the archive, but no
-    /// segment has it.
+    /// Skips any recorded losses at `position`, and returns whether the resulting offset should be in the archive but
+    /// is in no segment.
     async fn is_unrecorded_gap(&self, topic_name: &str, position: Hole) -> io::Result<bool> {
         let entry = self
             .archived
@@ -93,9 +93,9 @@ impl ArchiveReads {
             .unwrap_or_default();
         let offsets = self.offsets(topic_name, position.queue_id);
         let offset = entry.losses.skip_lost(position.queue_id, position.offset);
-        // Messages that have left the local log should be archived, so even an offset at or beyond the archive's end
-        // can be a hole. But the reader just continues in the local log if archiving is off for the topic (`hours` is
-        // 0), or if skipping a recorded loss has led to that offset.
+        // Even an offset at or beyond the archive's end can be a hole, because messages that have left the local log
+        // should be archived. There are two exceptions: archiving is off for the topic (`hours` is 0), or skipping a
+        // recorded loss has led to that offset.
         let continues_in_local_log =
             offset >= offsets.end && (entry.hours == 0 || offset > position.offset);
         if continues_in_local_log || offsets.is_empty() || position.offset < offsets.start {
@@ -143,9 +143,8 @@ impl ArchiveReads {
                 Ok(true)
             }
             Some(_) => {
-                // The gap is a hole if it has more messages than the unlocated losses. If no message follows the gap,
-                // its size is unknown. It then counts as a hole only if no `skipped_to` is recorded that could explain
-                // it.
+                // If no message follows the gap, its size is unknown. It then counts as a hole only if no `skipped_to`
+                // is recorded that could explain it.
                 let block = reader
                     .block_from(topic, position.queue_id, position.offset)
                     .await?;

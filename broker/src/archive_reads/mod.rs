@@ -1,5 +1,5 @@
 //! Reads messages from the archive. The store's reader calls this service for offsets that its local queues no longer
-//! have. A segment is read in *blocks*, which are runs of one queue's records.
+//! have.
 
 mod holes;
 mod search;
@@ -27,13 +27,12 @@ pub(crate) use holes::Hole;
 use waits::BlockingReads;
 pub(crate) use waits::archive_timeout_error;
 
-/// How long a request waits for the archive. The read goes on afterwards, and the next attempt finds its result in the
-/// cache.
+/// The read goes on after this timeout, so the next attempt finds its result in the cache.
 pub(crate) const ARCHIVE_READ_TIMEOUT: Duration = Duration::from_secs(5);
-/// Downloaded blocks that spill to disk may use only 1/16 of the free space, because the commit log has priority.
+/// Blocks that spill to disk may use only 1/16 of the free space, because the commit log has priority.
 const FREE_BYTES_PER_SPILLED_BYTE: u64 = 16;
 
-/// The reading side of a broker's archive. It has no strong reference to the store, because the store owns it.
+/// Has no strong reference to the store, because the store owns it.
 #[derive(Debug)]
 pub(crate) struct ArchiveReads {
     /// `None` without `archiveLocation`.
@@ -92,7 +91,7 @@ impl ArchiveReads {
             .then(|| text.to_owned())
     }
 
-    /// Loads the messages at this offset into the cache asynchronously, so that a consumer's next read does not block.
+    /// Loads the messages at this offset into the cache, so that a consumer's next read does not block.
     pub(crate) async fn load(
         &self,
         topic: &str,
@@ -210,8 +209,8 @@ impl Archive for ArchiveReads {
         }
     }
 
-    /// Whether the archive replaces the topic's local messages at this log offset. That is so in the topic's *restored
-    /// range*, whose messages `--restore-archive` has removed from the local queues.
+    /// Whether this log offset is in the topic's *restored range*, whose messages `--restore-archive` has removed from
+    /// the local queues.
     fn replaces(&self, topic: &str, log_offset: i64) -> bool {
         let restored = self
             .archived
@@ -273,9 +272,9 @@ impl Archive for ArchiveReads {
     ) -> Result<Option<i64>, StoreError> {
         let segments = &self.archived.segments(name);
         let topic = self.unexpired(name, segments);
-        // The time precedes the whole archive, so the answer is the queue's start and needs no storage request. That
-        // matters during a storage outage: a new consumer makes this query to learn whether a queue began after a given
-        // time, and would skip to the queue's end if the query failed.
+        // If the time precedes the whole archive, answer without a storage request, so that the query also works during
+        // an outage. A new consumer makes this query to learn whether a queue began after a given time, and would skip
+        // to the queue's end if the query failed.
         if topic
             .segments
             .first()

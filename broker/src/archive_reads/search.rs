@@ -31,9 +31,8 @@ impl ArchiveReads {
         likely_topic: Option<&str>,
     ) -> Result<Option<MessageView>, ReadError> {
         if let Some(message) = message_at(store, log_offset)? {
-            // If a broker lost its store and accepted messages before `--restore-archive` ran, it has reused log
-            // offsets. One offset can then denote both a local and an archived message. Return the archived one if the
-            // local message is not of `likely_topic`, and that topic's restored range covers the offset.
+            // A local and an archived message can have the same log offset, if the broker lost its store and accepted
+            // messages before `--restore-archive` ran. Use `likely_topic` to choose between them.
             let restored_topic = likely_topic
                 .filter(|topic| *topic != message.topic() && self.replaces(topic, log_offset));
             if let Some(topic) = restored_topic

@@ -1,6 +1,6 @@
 //! Lets synchronous code block on a read of the archive, with a thread limit and a circuit breaker. The broker's
-//! metadata writes need threads from the same blocking pool, so reads of a stalled archive must not occupy many of
-//! those threads, or for long.
+//! metadata writes use the same blocking pool, so reads of a stalled archive must neither take many of its threads nor
+//! keep them for long.
 
 use std::io;
 use std::pin::{Pin, pin};
@@ -26,8 +26,8 @@ const FAIL_FAST_PERIOD: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 pub(super) struct BlockingReads {
     threads: Semaphore,
-    /// When the last stall was detected, and the value of `progress` (see `wait`) at the start of the stalled read. A
-    /// read has stalled if it times out after at least `ARCHIVE_READ_TIMEOUT`.
+    /// When a read last stalled, and the value of `wait`'s `progress` at the start of that read. A read has stalled if
+    /// it times out after at least `ARCHIVE_READ_TIMEOUT`.
     last_stall: Mutex<Option<(Instant, u64)>>,
 }
 
