@@ -33,7 +33,7 @@ const MAX_ABANDONED: usize = 10_000;
 const DISPATCH_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Archiver {
-    /// Adopts the archive. The result is durable on return, and the call may be repeated after a failure.
+    /// The result is durable on return, and the call may be repeated after a failure.
     pub(crate) async fn adopt(self: &Arc<Self>) -> Result<ArchiveAdoption, Refusal> {
         let place = self.storage()?;
         self.log.refuse_while_fenced()?;
@@ -50,7 +50,7 @@ impl Archiver {
         let mut objects = self.list_objects().await?;
         let mut adopted = ArchiveAdoption::default();
         let archived_end = objects.values().flatten().map(|object| object.to).max();
-        // The archive has never been used, so there is nothing to adopt.
+        // The archive has never been used.
         if !has_marker && archived_end.is_none() && self.archived.owner().is_none() {
             return Ok(adopted);
         }
@@ -97,8 +97,8 @@ impl Archiver {
         // Record the ownership only now, so that no upload or deletion works from a half-repaired segment list.
         self.write_owner(id, Ownership::Marked).await?;
         self.check_owner().await?;
-        // Phase 3: close the gaps that missing segments have left. First copy the usable part of objects that overlap a
-        // listed segment. Then upload again what the commit log still has. Record the rest as lost.
+        // Phase 3: close the gaps that missing segments have left, first from objects that overlap a listed segment,
+        // and then from the commit log. Record the rest as lost.
         for (topic, missing_segments) in missing_by_topic {
             if self.is_in_use(&topic) {
                 // A loss of journal data may have erased each queue's first archived offset. The manifest still has
@@ -114,7 +114,6 @@ impl Archiver {
                     .await?;
             }
         }
-        // After a takeover, keep only the cached manifests of topics that this broker archives.
         manifests
             .0
             .retain(|topic, _| !is_takeover || self.is_in_use(topic));
@@ -140,8 +139,8 @@ impl Archiver {
 
     /// Writes the owner marker, which locks any other owner out. Returns the owner id to record in the journal.
     pub(super) async fn put_marker(&self) -> Result<u64, Refusal> {
-        // Keep the journal's owner id only if the marker has it. Otherwise choose a new id: if this broker was restored
-        // from a backup, the original broker has the journal's id too, and a marker with that id would not lock it out.
+        // Keep the journal's owner id only if the marker has it. If this broker was restored from a backup, the
+        // original broker has the same id in its journal, so only a new id locks it out.
         let owner = self.archived.owner().filter(|_| self.has_seen_own_marker());
         let id = owner.map_or_else(new_owner_id, |owner| owner.id);
         self.with_timeout(SHORT_TIMEOUT, self.storage()?.create())
@@ -175,12 +174,11 @@ impl Archiver {
                 .take(free_slots)
                 .map(|object| (object.upload_id, end)),
         );
-        // Restart the grace periods that precede the deletion of expired segments.
         manifest.expired.clear();
         Ok(abandoned.count() as i64)
     }
 
-    /// Refuses a repair in two cases, in which a mistake in the settings would lose messages:
+    /// Refuses a repair if a mistake in the settings would lose messages:
     ///
     /// * Irreplaceable segments are missing, and so is the marker. `archiveLocation` may just point to the wrong place.
     /// * Segments were found for a topic without a retention time for the archive, so they would expire at once.

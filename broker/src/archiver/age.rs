@@ -36,8 +36,8 @@ impl Archiver {
         (last.to > self.log.tables().low_watermarks.log_offset(topic)).then_some(*last)
     }
 
-    /// The next offset of each queue after a segment. If the segment is missing or damaged, uses the start offsets of
-    /// the next segment instead. If no segment follows, uses the queue ends in the topic's entry.
+    /// The next offset of each queue after a segment. If the segment is missing or damaged, falls back to the start
+    /// offsets of the next segment, or to the queue ends in the topic's entry if no segment follows.
     async fn offsets_after(
         &self,
         topic: &str,

@@ -1,4 +1,4 @@
-//! The master's audit of the archive. It compares the segment lists with the stored objects, and repairs what it can
+//! The master's audit of the archive, which compares the segment lists with the stored objects, and repairs what it can
 //! without declaring any message lost. It runs when the broker becomes master, when a new fault is detected, and often
 //! enough that a lost recent segment can still be rebuilt from the commit log.
 
@@ -43,7 +43,7 @@ impl Archiver {
             .next_due
             .is_none_or(|next_due| next_due <= Instant::now())
             || !faults.is_subset(&audit.known_faults);
-        // Forget repaired faults, so that their return counts as new.
+        // Forget repaired faults, so that a fault counts as new if it recurs.
         audit.known_faults.retain(|fault| faults.contains(fault));
         // On a new master, postpone the audit until the consume queues are complete.
         if !is_due || self.log.awaits_messages() {
@@ -69,8 +69,8 @@ impl Archiver {
         let delay = if failures.is_empty() {
             AUDIT_INTERVAL
         } else {
-            // Probe the storage by reading its owner id. If the whole storage is down, `?` returns before `next_due` is
-            // set, so that the audit runs as soon as the outage ends.
+            // `check_owner` probes the storage. If the whole storage is down, `?` returns before `next_due` is set, so
+            // that the audit runs as soon as the outage ends.
             self.check_owner().await?;
             (started.elapsed() * BACKOFF_FACTOR).clamp(MIN_BACKOFF, AUDIT_INTERVAL)
         };
@@ -86,8 +86,8 @@ impl Archiver {
         Ok(())
     }
 
-    /// The audit for a broker with no archived topic. Topics that were archived and then deleted may have left
-    /// manifests behind, so it lists the objects once to find those. A failure is retried, but not reported.
+    /// Lists the objects once, to find manifests that deleted topics have left behind. A failure is retried, but not
+    /// reported.
     pub(super) async fn audit_without_archived_topics(&self, audit: &mut Audit) {
         audit.next_due = None;
         let is_owner = self
@@ -111,12 +111,12 @@ impl Archiver {
         }
     }
 
-    /// Records the topics that do not exist at this broker, but have a manifest and no segments. They appear in
-    /// `topics` with an empty list. Such a topic may have been deleted during an outage of the archive. The expiry task
-    /// then writes the deletion into its manifest.
+    /// Records the topics that have a manifest but no segments, and do not exist at this broker. Such a topic may have
+    /// been deleted during an outage of the archive, so the expiry task has yet to write the deletion into its
+    /// manifest.
     ///
-    /// A topic that still has segments is left alone: the store may come from a backup taken before the topic was
-    /// created.
+    /// A topic that still has segments is left alone, because the store may come from a backup taken before the topic
+    /// was created.
     fn record_stray_manifests(&self, topics: &BTreeMap<String, Vec<Segment>>) {
         for (topic, objects) in topics {
             if objects.is_empty() && !self.log.tables().topics.contains(topic) {
@@ -125,14 +125,14 @@ impl Archiver {
         }
     }
 
-    /// Adds those stored `objects` to the topic's segment list that fill gaps in it. Then rebuilds missing or damaged
-    /// segments from the commit log (`refill`).
+    /// Fills gaps in the topic's segment list with the stored `objects`, and rebuilds missing or damaged segments from
+    /// the commit log.
     async fn audit_topic(
         self: &Arc<Self>,
         topic: &str,
         objects: &[Segment],
     ) -> Result<(), Refusal> {
-        // Holding this lock keeps expiry from running during the repair.
+        // Keep expiry from running during the repair.
         let _expiry_guard = self.manifests.lock().await;
         let repair = self.plan_repair(topic, objects).await?;
         let missing = self
@@ -159,7 +159,7 @@ impl Archiver {
     /// finds their results in the cache.
     pub(super) fn forget_repaired_holes(&self) {
         for (topic, hole) in self.reads.holes() {
-            // Called for its side effect: the check removes a repaired hole from the list.
+            // The check itself removes a repaired hole from the list.
             let _ = self
                 .reads
                 .check_and_record_hole(&topic, hole)

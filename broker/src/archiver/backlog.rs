@@ -92,9 +92,9 @@ impl Archiver {
         Ok((backlog.first_log_offset < dispatched).then_some(backlog))
     }
 
-    /// A cursor at a queue's first entry at or after `log_offset`. It may start at a filler, which normally stands for
-    /// a lost message. But it starts after fillers at archived offsets, because a slave writes those for messages that
-    /// were restored from the archive.
+    /// A cursor at a queue's first entry at or after `log_offset`. That entry may be a filler, which normally stands
+    /// for a lost message. Fillers at archived offsets are skipped, because a slave writes them for messages that were
+    /// restored from the archive.
     pub(super) fn cursor_at(
         &self,
         queue: Arc<ConsumeQueue>,
@@ -110,8 +110,8 @@ impl Archiver {
         Ok(QueueCursor::new(queue, cursor.offset().min(archived.end)))
     }
 
-    /// A conservative placeholder for a backlog that cannot be read. It starts at the first unarchived log offset, so
-    /// the log is kept from there on. It is due for upload at once.
+    /// A conservative placeholder for a backlog that cannot be read. It keeps the log from the first unarchived offset
+    /// on, and is due for upload at once.
     pub(super) fn unknown_backlog(&self, topic: &str) -> Backlog {
         let from = self.unarchived_from(topic);
         Backlog {

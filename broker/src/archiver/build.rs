@@ -37,7 +37,6 @@ struct QueueBuffer {
     cursor: QueueCursor,
     offsets: Range<i64>,
     records: Vec<u8>,
-    /// The length of each record in `records`.
     lengths: Vec<usize>,
     /// The queue offset after the last intact record.
     intact_end: i64,
@@ -82,9 +81,8 @@ impl Archiver {
         buffers
             .iter()
             .try_for_each(|buffer| buffer.cursor.check(reader))?;
-        // An entry was repaired, so give up this attempt. The entry's wrong log offset may have made `fill_buffers`
-        // skip a message inside `log_range`. Later segments start after that range, so the message would never be
-        // archived.
+        // Give up this attempt if an entry was repaired, because its wrong log offset may have made `fill_buffers` skip
+        // a message inside `log_range`. Later segments start after that range, so the message would never be archived.
         if reader.corrected_entries() != repairs_before {
             return Err(Refusal::error(
                 "damaged queue entries have been corrected meanwhile",

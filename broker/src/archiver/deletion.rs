@@ -15,8 +15,8 @@ use crate::state::ArchiveEdit;
 use super::rounds::Job;
 use super::{Archiver, SHORT_TIMEOUT};
 
-/// Delay between retiring a segment and deleting its object, or `archiveDelayMillis` if that is shorter. During the
-/// delay, running reads can finish, and the slaves of an `ASYNC_MASTER` can learn of the change.
+/// The delay between retiring a segment and deleting its object, unless `archiveDelayMillis` is shorter. It lets
+/// running reads finish, and the slaves of an `ASYNC_MASTER` learn of the change.
 const DELETION_DELAY: Duration = Duration::from_secs(60);
 /// Limit for one topic, so that deleting a large topic does not starve the others.
 const MAX_DELETIONS_PER_ROUND: usize = 64;
@@ -55,7 +55,6 @@ impl Archiver {
         self.retain_job_errors(Job::Deletion, |topic| deletions.contains_key(topic));
     }
 
-    /// Deletes some objects of each batch whose delay has passed and whose retirement is durable.
     pub(super) async fn delete_objects(self: &Arc<Self>, deletions: &mut Deletions) {
         let delay = DELETION_DELAY.min(Duration::from_millis(
             self.config.get().archive.delay_ms as u64,
@@ -86,8 +85,7 @@ impl Archiver {
     ) -> Result<(), Refusal> {
         let storage = self.storage()?;
         self.check_owner().await?;
-        // Keep only segments that are still retired: another broker may have been master since the batch was created,
-        // and listed some of them again.
+        // Another broker may have been master since the batch was created, and listed some of the segments again.
         segments.retain(|segment| {
             self.archived.with_entry(topic, |entry| {
                 entry.retired.contains_key(&segment.upload_id)
@@ -99,8 +97,7 @@ impl Archiver {
                 .map(|()| segment.upload_id)
         };
         let outcomes = join_all(segments.into_iter().map(delete)).await;
-        // Check again that the storage is ours: in a folder that was unmounted meanwhile, every deletion appears to
-        // succeed.
+        // Check again, because in a folder that was unmounted meanwhile, every deletion appears to succeed.
         self.check_owner().await?;
         let deleted_upload_ids = outcomes.iter().flatten().copied().collect();
         self.edit(topic, |_| vec![ArchiveEdit::Deleted(deleted_upload_ids)])

@@ -41,9 +41,9 @@ impl Archiver {
             } else if self.state.lock().last_failure.is_none() {
                 // Expiry runs only while the upload loop's rounds succeed, which shows that the storage is reachable.
                 //
-                // Deleting an object also erases its segment from the journal, so the manifest must record the
-                // retirement first. Hence the retired segments are collected before `expire` saves the manifests, and
-                // only those are deleted.
+                // The manifest must record a retirement before the object is deleted, because the deletion also erases
+                // the segment from the journal. So delete only segments that were retired before `expire` saves the
+                // manifests.
                 self.collect_deletion_batches(&mut deletions);
                 // Cache the manifests of deleted topics too, so that `expire` records the deletion in them.
                 self.load_stray_manifests().await;
@@ -64,8 +64,7 @@ impl Archiver {
         }
     }
 
-    /// Raises a topic's low watermark, retires the segments that are purged or past their grace period, and saves the
-    /// manifest. If raising the watermark fails, the rest is still done.
+    /// If raising the low watermark fails, the other steps are still done.
     async fn expire_topic(self: &Arc<Self>, topic: &str) -> Result<(), Refusal> {
         let mut manifests = self.manifests.lock().await;
         let is_in_use = self.is_in_use(topic);
@@ -81,7 +80,7 @@ impl Archiver {
         if !cached.is_current(self.log.tables()) {
             self.save_manifest(topic, cached).await?;
         }
-        // The topic was already out of use before the save above, and now has no entry, so its manifest is final.
+        // The manifest is final if the topic was already out of use before the save above, and now has no entry.
         if !is_in_use && self.archived.with_entry(topic, |_| ()).is_none() {
             manifests.0.remove(topic);
         }
@@ -108,7 +107,6 @@ impl Archiver {
                 .is_ok()
         });
         let elapsed = cached.grace_counted_at.elapsed();
-        // At intervals of `grace / GRACE_STEPS`, add the elapsed time, and start the period of newly expired segments.
         if expired_for.is_empty() || elapsed >= grace / GRACE_STEPS {
             cached.grace_counted_at = Instant::now();
             expired_for.values_mut().for_each(|time| *time += elapsed);
@@ -150,7 +148,7 @@ impl Archiver {
                 .low_watermarks
                 .get(&topic)
                 .unwrap_or_default();
-            // An offset of 0 would mean "no watermark". `LOWEST` is valid, and hides no message.
+            // An offset of 0 would mean "no watermark". `LOWEST` hides no message.
             low_watermark.below = low_watermark.below.max(LowWatermark::LOWEST);
             write_edits(&mut writer, &topic, [ArchiveEdit::Purged(low_watermark)])?;
         }

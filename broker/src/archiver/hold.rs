@@ -1,5 +1,5 @@
-//! Keeps commit log retention from deleting messages that are not archived yet. Every master and slave computes the
-//! offset to retain from its own metadata tables and consume queues, and never waits for the archive's storage. With
+//! Keeps the commit log's cleaner from deleting messages that are not archived yet. Every member computes the offset to
+//! retain from its own tables and consume queues, and never waits for the archive's storage. With
 //! `archiveWhenDiskFull=DROP`, unarchived messages are deleted after all if the disk is full and the archive is
 //! failing.
 
@@ -33,9 +33,8 @@ pub(crate) struct RetentionHold {
     next_scan: Instant,
     /// The commit log is retained from this offset on: 0 retains everything, and `i64::MAX` nothing.
     retain_from: i64,
-    /// A higher value for `retain_from`, and the end of the log when it was computed. That value relies on the journal
-    /// records that list new segments. A crash could still lose those records, so the value applies only once the log
-    /// is durable up to that end.
+    /// A higher value for `retain_from`, and the end of the log when it was computed. The value applies only once the
+    /// log is durable up to that end, because a crash could still lose the journal records that list the new segments.
     pending_raise: Option<(i64, i64)>,
     /// For a store restored from a backup: the end of its log at startup. Cleared once the journal has recorded the
     /// restore.
@@ -63,8 +62,7 @@ impl RetentionHold {
         }
     }
 
-    /// Recomputes the offset from which the log is retained, normally that of the oldest message in any backlog. Called
-    /// periodically.
+    /// Recomputes the offset from which the log is retained, normally that of the oldest message in any backlog.
     ///
     /// `expects_journal` is true on a slave that gets its tables from its master's journal. Not every master writes
     /// one.
@@ -84,9 +82,7 @@ impl RetentionHold {
         self.refresh_long_retention_topics();
         let archiver = self.archiver.clone();
         let journal = &archiver.log.journal;
-        // Retain everything while the metadata tables may be incomplete, since any topic may then need archiving. They
-        // are incomplete while this broker is behind the catalog, lacks journal records, or has not loaded its master's
-        // journal.
+        // Retain everything while the tables may be incomplete, since any topic may then need archiving.
         let lacks_tables = archiver.storage.is_some()
             && (is_behind_catalog
                 || journal.gap().is_some()
@@ -181,9 +177,8 @@ impl Archiver {
             // the topic.
             let _ = self.record_retention_hours(&topic);
             if !owns_archive {
-                // This broker has not found its own owner id in the archive, so it may be unable to read the segments
-                // that were uploaded. Keep their messages in the log too, so that this broker can serve them if it
-                // becomes master.
+                // This broker has not found its owner id in the marker, so it may be unable to read the uploaded
+                // segments. Keep their messages in the log too, so that it can serve them if it becomes master.
                 needed = needed.min(self.first_archived_offset_in_log(&topic).unwrap_or(needed));
             }
             if self
@@ -232,9 +227,9 @@ impl Archiver {
     fn hours_to_record(&self, topic: &str) -> Option<i64> {
         let tables = self.log.tables();
         let recorded = tables.recorded_retention_hours(topic);
-        // A topic that needs the archive records its retention time. For any other topic, 0 would erase the recorded
-        // time, which a future master with a shorter log retention must still honour. So record 0 only if the topic's
-        // own `reserve.time` keeps messages at least as long.
+        // A topic that needs the archive records its retention time, and any other topic normally records 0. But 0
+        // erases the recorded time, which a future master with a shorter log retention must still honour. So record 0
+        // only if the topic's own `reserve.time` is at least as long.
         let attribute_covers_recorded =
             topic_retention_hours(&tables.topics.entry(topic)?) >= Some(recorded);
         self.long_retention_hours(topic)
@@ -291,8 +286,8 @@ impl Archiver {
     /// offset. Otherwise returns 0.
     fn drop_oldest_file_if_full(&self) -> Result<i64, Refusal> {
         let log = self.store.log();
-        // Find the oldest file's end before checking the disk. In the other order, the cleaner could delete that file
-        // in between, and the next one would be dropped although there is room again.
+        // Find the oldest file's end before checking the disk. Otherwise the cleaner could delete that file in between,
+        // and the next one would be dropped although there is room again.
         let oldest_file_end = log.next_file_start(log.min_offset()).get();
         let is_full = || {
             self.store.cleaner().check_disks().immediately

@@ -37,9 +37,9 @@ pub(super) fn lost_among(losses: &Losses, queues: &[(i32, Range<i64>)]) -> Vec<Q
 
 /// The offsets that are recorded as lost, but whose messages are in the segment `found`.
 ///
-/// A segment may itself lack some offsets of its range, so covering a lost offset does not prove that it has the
-/// message. The lost offsets count as regained only if the segment has more messages than offsets that are not lost.
-/// For example, if a segment covers 0..100, of which 10 are recorded as lost, it must have more than 90 messages.
+/// A segment may lack some offsets of its range, so covering a lost offset does not prove that it has the message. The
+/// lost offsets count as regained only if the segment has more messages than the other offsets account for. For
+/// example, a segment that covers 100 offsets, of which 10 are recorded as lost, must have more than 90 messages.
 pub(super) fn regained_by(losses: &Losses, found: &Description) -> Vec<QueueRange> {
     let not_lost = found
         .queues
@@ -125,8 +125,8 @@ impl Archiver {
     /// A queue's first archived offset according to the manifest.
     ///
     /// A queue that the manifest does not list may have been archived after the manifest was written. The result is
-    /// then the earliest possible start, the low watermark. If none of the messages that have left the local log
-    /// can have been archived, the result is the queue's first local offset.
+    /// then the earliest possible start, which is the low watermark. But if the queue's archive cannot begin before its
+    /// local messages, the result is its first local offset.
     fn start_from_manifest(&self, topic: &str, queue_id: i32, manifest: &TopicManifest) -> i64 {
         let low_watermark = manifest.low_watermark.first_offset(queue_id);
         if let Some(offsets) = manifest.queues.get(&queue_id) {
@@ -147,8 +147,8 @@ impl Archiver {
             0 => log_start,
             end => end.min(log_start),
         };
-        // The manifest covers that part of the log. If any of those messages had been archived, it would list the
-        // queue.
+        // If the manifest covers that part of the log, none of those messages was archived, or the manifest would list
+        // the queue.
         if manifest_end > 0 && deleted_below <= manifest_end {
             queue.min_offset()
         } else {
@@ -196,7 +196,6 @@ impl Archiver {
         // losses, which `entry.lost` already includes.
         let total = entry.lost + tally.in_holes + (tally.skipped - entry.unlocated_losses()).max(0);
         let edits = loss_edits(&tally.ranges, entry.skipped_to.max(tally.log_end), total);
-        // Write the edits only if the topic still exists and its segments are unchanged.
         self.edit(topic, move |current| {
             if current.is_in_use() && current.segments == entry.segments {
                 edits

@@ -1,5 +1,4 @@
-//! Keeps each topic's manifest in step with the master's tables. The expiry task does that regularly, and
-//! `persist_removal` does it at once after a purge or a topic's deletion.
+//! Keeps each topic's manifest in step with the master's tables.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -56,8 +55,8 @@ impl CachedManifest {
 }
 
 impl Archiver {
-    /// Saves a topic's manifest now, so that a restore does not undo a purge or a deletion. After a failure, the expiry
-    /// task keeps trying.
+    /// Saves a topic's manifest at once after a purge or a deletion, so that a restore does not undo it. After a
+    /// failure, the expiry task keeps trying.
     pub(crate) async fn persist_removal(
         self: &Arc<Self>,
         topic: &str,
@@ -67,8 +66,7 @@ impl Archiver {
         let has_objects = self.archived.with_entry(topic, |entry| {
             !entry.segments.is_empty() || !entry.retired.is_empty()
         });
-        // Nothing to save if the topic is not archived, or if it has no objects and this broker is not the owner. The
-        // owner saves even without objects, since it may be uploading the topic's first segment.
+        // The owner saves the manifest even if the topic has no objects, since it may be uploading the first segment.
         if !has_objects.is_some_and(|has_objects| has_objects || self.has_seen_own_marker()) {
             return Ok(());
         }
@@ -84,9 +82,9 @@ impl Archiver {
             .map_err(timed_out)?
     }
 
-    /// Loads the *stray* manifests that the audit has found: those of deleted topics without segments. A manifest that
-    /// still has the topic's settings has missed the deletion, as during an outage. Only those manifests stay in the
-    /// cache, where the expiry task finds them and records the deletion.
+    /// Loads the *stray* manifests that the audit has found, which belong to deleted topics without segments. A
+    /// manifest that still has the topic's settings does not record the deletion yet, so it stays in the cache for the
+    /// expiry task to update.
     pub(super) async fn load_stray_manifests(&self) {
         let topics = self.state.lock().stray_manifests.clone();
         for topic in topics {
@@ -105,7 +103,7 @@ impl Archiver {
         }
     }
 
-    /// Loads a manifest through the cache. A missing or damaged object yields the default manifest.
+    /// A missing or damaged object yields the default manifest.
     pub(super) async fn load_manifest<'n>(
         &self,
         manifests: &'n mut ManifestCache,
@@ -165,8 +163,7 @@ impl Archiver {
         manifest.purged = entry
             .purged
             .unwrap_or_else(|| manifest.low_watermark.clone());
-        // A restore ignores the segments below the log offset `gone_below`. Raise it past the retired segments that
-        // precede the first listed one.
+        // Raise `gone_below` past the retired segments that precede the first listed one.
         let first_listed = entry
             .segments
             .first()
@@ -175,11 +172,9 @@ impl Archiver {
         let gone = ends
             .filter(|end| *end <= first_listed)
             .fold(manifest.gone_below, i64::max);
-        // Raise `gone_below` past the purged messages too, but cap it at the first listed segment. The stored
-        // `gone_below` may come from a previous owner of the archive, whose log went further.
+        // Raise `gone_below` past the purged messages too. Cap it at the first listed segment, because the stored value
+        // may come from a previous owner of the archive, whose log went further.
         manifest.gone_below = gone.max(manifest.purged.below).min(first_listed);
-        // Record the first and the last unexpired segment. A lost segment normally shows as a gap between its
-        // neighbours, but these two lack a neighbour on one side.
         let live = self.reads.unexpired(topic, &entry.segments).segments;
         manifest.boundary_segments = live
             .first()

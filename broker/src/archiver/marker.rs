@@ -1,10 +1,6 @@
-//! Checks that the archive belongs to this broker set. The marker and the set's journal hold the same random owner id.
-//! So a folder that is not mounted, or not shared by all members, is not mistaken for an empty archive. The id also
+//! Checks that the archive belongs to this broker set, whose journal holds the same random owner id as the marker. This
+//! keeps a folder that is not mounted, or not shared by all members, from being mistaken for an empty archive. It also
 //! keeps a second broker of the same name from writing.
-//!
-//! The journal also records the `Ownership`: `Claimed` (the id is chosen, but the marker may not exist yet), `Marked`
-//! (the marker is written), or `Restored` (this store comes from a backup, and the original broker may still use the
-//! archive).
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -20,7 +16,7 @@ use crate::state::{ArchiveOwner, Change, Ownership};
 
 use super::{Archiver, SHORT_TIMEOUT};
 
-/// The marker's object name. It cannot clash with a topic's folder, because topic names have no dot.
+/// This name cannot clash with a topic's folder, because topic names have no dot.
 pub(super) const MARKER: &str = "owner.id";
 /// The id reported for a damaged marker. No owner has this id.
 const DAMAGED_MARKER_ID: u64 = 0;
@@ -66,9 +62,8 @@ impl Archiver {
         is_restored || marker.is_some() && marker != owner.map(|owner| owner.id)
     }
 
-    /// Whether this store comes from a backup, and so may only read the archive, but no log file piles up for lack of
-    /// an upload. That is harmless, and normal when an operator opens a backup to rescue messages or to practise a
-    /// restore.
+    /// Whether this store comes from a backup and so may only read the archive, but the missing uploads do not hold up
+    /// the cleaner. That state is normal when an operator opens a backup to rescue messages or to practise a restore.
     pub(crate) fn only_reads_without_harm(&self) -> bool {
         let owner = self.archived.owner();
         let state = self.state.lock();
@@ -84,8 +79,8 @@ impl Archiver {
             .archived
             .owner()
             .is_some_and(|owner| owner.ownership == Ownership::Marked);
-        // `awaits_adoption` relies on the last read of the marker. A new store reads it only once it has something to
-        // archive, so read it now.
+        // `awaits_adoption` relies on the last read of the marker. A new store reads the marker only once it has
+        // something to archive, so read it now.
         if self.storage.is_some() && !is_marked {
             let Ok(Ok(_)) = timeout(timeout_duration, self.read_marker()).await else {
                 return true;
@@ -100,9 +95,8 @@ impl Archiver {
         // A fenced site must not write, because a second site is about to take the archive over.
         self.log.refuse_while_fenced()?;
         let marker = self.read_marker().await?;
-        // A restore is marked by a flag file, which is removed once the journal records the restore. Check the file
-        // before the journal. In the other order, the record could be written and the file removed between the two
-        // checks, and both would miss the restore.
+        // Check the flag file of a restore before the journal, because the file is removed once the journal records the
+        // restore. In the other order, that could happen between the two checks, and both would miss the restore.
         let has_restored_file = !self.config.get().is_slave() && self.restored_file().exists();
         let owner = self.archived.owner();
         let why = match (owner, marker) {
@@ -187,10 +181,11 @@ impl Archiver {
         self.config.get().store.store_path_root_dir.join(RESTORED)
     }
 
-    /// If the flag file shows that this store was restored from a backup, records the restore in the journal, and
-    /// removes the file. All later replicas and masters then know of the restore. `restored_end` is the end of the log
-    /// at startup, by which a slave recognises its master's new records. Returns `true` when done, and `false` if it
-    /// must be called again later. Blocks on disk I/O.
+    /// If this store has the flag file of a restore from a backup, records the restore in the journal for all later
+    /// replicas and masters, and removes the file. Returns `false` if it must be called again later. Blocks on disk
+    /// I/O.
+    ///
+    /// `restored_end` is the end of the log at startup, by which a slave recognises its master's new records.
     pub(super) fn record_restore(&self, restored_end: i64) -> Result<bool, Refusal> {
         let file = self.restored_file();
         if !file.exists() {
@@ -198,9 +193,9 @@ impl Archiver {
         }
         if let Some(owner) = self.archived.owner() {
             if self.config.get().is_slave() {
-                // A slave records nothing: the backup may just have been used to set it up for a running set, whose
-                // master's journal has the true ownership. Keep the flag file until a journal record has arrived from
-                // that master.
+                // A slave records nothing, because the backup may only have seeded it for a running set, whose master's
+                // journal has the true ownership. Keep the flag file until a journal record has arrived from that
+                // master.
                 if self.log.journal.last_record() < Some(restored_end) {
                     return Ok(false);
                 }
