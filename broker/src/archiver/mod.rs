@@ -1,6 +1,6 @@
 //! Copies topics with a longer retention than the commit log's to the archive, and retains the log until that is done.
-//! Only the master changes the archive. Every member retains its own log. Start reading at `rounds.rs`, which has the
-//! upload loop. One pass of that loop is a *round*.
+//! Only the master changes the archive, but every member retains its own log. Start reading at `rounds.rs`, which has
+//! the upload loop.
 //!
 //! A crash or a failover may interrupt the work anywhere, so its order is fixed. An object is complete before the
 //! journal lists it. Log files and objects are deleted only after the journal record that makes them unneeded is on
@@ -10,10 +10,9 @@
 //! - A topic's *entry* is what the journal knows about its archive: its segment list, its archived queue offsets, and
 //!   its losses. A loss is *unlocated* if only its count is recorded, as in earlier releases. Readers also skip a gap
 //!   that such a loss may explain.
-//! - A topic's *manifest* is an object with its settings, low watermark and losses, so that the topic can be restored
-//!   from the archive alone. It may be older than the entry.
-//! - The *marker* is an object with the id of the archive's *owner*, the only broker set that may write there. An
-//!   operator makes a set the owner by *adopting* the archive (`adopt.rs`).
+//! - A topic's manifest may be older than its entry.
+//! - The marker holds the id of the archive's *owner*. An operator makes a set the owner by *adopting* the archive
+//!   (`adopt.rs`).
 //! - Expired messages can be recovered during a *grace period*, unless they lie below the topic's *purge watermark*.
 //! - A topic is *in use* if it is being archived, or still has listed segments. A *fault* is a hole, or a missing or
 //!   damaged segment.
@@ -72,7 +71,6 @@ const SHORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time limit for a listing, or for reading a whole segment.
 const LONG_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Each segment has an index, which is read to learn its queue offsets.
 const MAX_CONCURRENT_INDEX_READS: usize = 16;
 /// Cache size of the temporary readers that check objects, bypassing the consumers' cache.
 const CHECK_CACHE_BYTES: usize = 4 << 20;
@@ -94,7 +92,7 @@ pub(crate) struct Archiver {
     pub(crate) state: Mutex<ArchiverState>,
 }
 
-/// The archiver's in-memory observations and counters. Nothing here is persisted.
+/// Nothing here is persisted.
 #[derive(Default)]
 pub(crate) struct ArchiverState {
     backlogs: Arc<BTreeMap<String, Backlog>>,
@@ -107,7 +105,7 @@ pub(crate) struct ArchiverState {
     /// Why the last round of the upload loop has failed.
     last_failure: Option<String>,
     failure_count: u64,
-    /// The errors of work that has failed for a single topic, such as its upload. They delay no other topic.
+    /// The errors of jobs that have failed for a single topic. They delay no other topic.
     topic_errors: BTreeMap<(rounds::Job, String), String>,
     /// By object name: the topic and the segment of each object that failed its last verification.
     damaged_segments: BTreeMap<String, (String, Segment)>,
@@ -117,7 +115,7 @@ pub(crate) struct ArchiverState {
     uploaded_bytes: u64,
 }
 
-/// Opens this broker set's folder in the archive, or returns `None` if no archive is configured. Does no I/O.
+/// Opens this broker set's folder in the archive, without I/O. `None` if no archive is configured.
 pub(crate) fn open_storage(
     config: &BrokerConfig,
     environment: &Environment,

@@ -47,8 +47,8 @@ impl Archiver {
         let known_names = self.known_object_names();
         let mut objects = self.with_timeout(LONG_TIMEOUT, storage.list("")).await?;
         if remove && !objects.is_empty() {
-            // With an outdated segment list, segments in use would be deleted. So check that this broker still owns the
-            // archive, and is still the master.
+            // An outdated segment list would make segments in use look like orphans, so check that this broker is still
+            // the owner and the master.
             self.check_owner().await?;
             self.confirm_leading().await?;
         }
@@ -80,8 +80,8 @@ impl Archiver {
                         "orphan deleted from the archive on request"
                     ),
                     Err(refusal) => {
-                        // Find out whether only this object is affected: `check_owner` reads the marker, and fails if
-                        // the storage is down or no longer ours.
+                        // Continue only if the failure is limited to this object. `check_owner` fails if the storage is
+                        // down or no longer ours.
                         self.check_owner().await?;
                         outcome = Err(refusal);
                     }
@@ -117,14 +117,14 @@ impl Archiver {
         }
         let (topic, segment) =
             Segment::of_object(object).ok_or_else(|| Refusal::error("no broker has written it"))?;
-        // A segment is an orphan in two cases. First, if it ends at or below the manifest's `gone_below`: even a
-        // restore ignores such segments. The manifest is brought up to date in memory only.
+        // A segment that ends at or below `gone_below` is an orphan, because even a restore ignores it. The manifest is
+        // brought up to date in memory only.
         let manifest = &mut self.load_manifest(manifests, topic).await?.manifest;
         self.update_manifest(topic, manifest);
         if segment.to <= manifest.gone_below {
             return Ok(());
         }
-        // Second, if all its messages are also in listed segments. Messages that an operator has purged need no copy,
+        // Any other segment is an orphan if all its messages are also in listed segments. Purged messages need no copy,
         // because a purge, unlike expiry, cannot be undone.
         let description = self.describe(topic, &segment).await?;
         let description = description

@@ -15,8 +15,7 @@ use super::{Archiver, LONG_TIMEOUT, SHORT_TIMEOUT};
 
 impl Archiver {
     /// Recovers the prefix of each of the stored `objects` that overlaps a listed segment, and returns the number of
-    /// segments added to the list. The caller must hold the archiver's `write_lock`, and this broker must be the
-    /// archive's owner.
+    /// segments added to the list. The caller must hold `write_lock`, and this broker must be the archive's owner.
     pub(super) async fn recover_prefixes(
         self: &Arc<Self>,
         topic: &str,

@@ -13,8 +13,8 @@ use crate::state::{ArchiveEdit, ArchivedTopic, Change, LowWatermark, topic_reten
 
 use super::{Archiver, CHECK_CACHE_BYTES, HOUR_MS, SHORT_TIMEOUT, write_edits};
 
-/// A retention time that is computed from the age of old messages gets this margin, so that they do not expire again
-/// before the operator has chosen a permanent value.
+/// Added to a retention time that is computed from the age of old messages, so that they do not expire again before the
+/// operator has chosen a permanent value.
 const MARGIN_HOURS: i64 = 24;
 
 impl Archiver {
@@ -117,7 +117,7 @@ impl Archiver {
         // The oldest readable candidate determines the new watermark.
         for segment in Vec::from_iter(candidates.take_while(|segment| segment.from < current.below))
         {
-            // Skip a segment that is missing or damaged, which shows as an empty list of queues.
+            // A missing or damaged segment has no queues.
             if self.queues_of(name, segment).await?.is_empty() {
                 continue;
             }
@@ -204,8 +204,8 @@ impl Archiver {
         };
         let needs_archive = hours > self.config.get().store.file_reserved_time;
         // A retry or dead-letter topic without the attribute `reserve.time` inherits its retention from its group's
-        // topics or from `deadLetterReserveTime`. Setting the attribute would end the inheritance. So if such a topic
-        // is archived, the time is recorded only in the archive table, below.
+        // topics or from `deadLetterReserveTime`. Setting the attribute would end the inheritance, so if such a topic
+        // is archived, only the archive table gets the time.
         let inherits = topic_retention_hours(&settings).is_none()
             && (topic.starts_with(RETRY_PREFIX) || topic.starts_with(DLQ_PREFIX));
         if !(needs_archive && inherits) {

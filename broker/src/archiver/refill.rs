@@ -1,5 +1,4 @@
-//! Repairs the archive from the local commit log: rebuilds and uploads the segments that are missing or damaged, as far
-//! as the log still has their messages.
+//! Rebuilds and uploads missing or damaged segments, as far as the local commit log still has their messages.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -15,9 +14,8 @@ use super::relist::{precedes, widen_ranges};
 use super::{Archiver, write_edits};
 
 impl Archiver {
-    /// Walks a topic's segments in log order, and archives any messages in the gap before each. Rebuilds a segment if
-    /// it is in `faulty` (listed, but missing or damaged), or if its queue offsets do not continue those of a segment
-    /// just uploaded before it. The caller must hold `write_lock`.
+    /// Archives any messages in the gap before each of a topic's segments, and rebuilds the `faulty` segments, which
+    /// are listed but missing or damaged. The caller must hold `write_lock`.
     pub(super) async fn refill(
         self: &Arc<Self>,
         topic: &str,
@@ -47,9 +45,9 @@ impl Archiver {
                 position = added.to;
                 previous = Some(added);
             }
-            // Each segment stores the end offsets of all queues so far, and readers binary-search the segments by them.
-            // If this segment was built while its predecessor was missing, it may omit a queue, or contradict the
-            // offsets of the predecessor just uploaded. It is then rebuilt too.
+            // Readers binary-search the segments by the queue end offsets that each one stores. If this segment was
+            // built while its predecessor was missing, it may omit a queue, or contradict the predecessor just
+            // uploaded. It must then be rebuilt too.
             let is_stale = match previous.take() {
                 Some(previous) => {
                     let earlier = self.queues_of(topic, &previous).await?;

@@ -1,5 +1,5 @@
 //! Reconciles a topic's segment list with the objects in the archive. Finds unlisted objects that fill gaps in the
-//! list, and listed segments whose objects are gone. Used by the periodic audit and by `mqadmin archive adopt`.
+//! list, and listed segments whose objects are gone.
 //!
 //! Lost messages are *regained* if a segment with them turns up.
 
@@ -22,7 +22,7 @@ use super::{Archiver, LONG_TIMEOUT, MAX_CONCURRENT_INDEX_READS, SHORT_TIMEOUT, w
 /// Offsets by queue id.
 pub(super) type QueueRanges = BTreeMap<i32, Range<i64>>;
 
-/// A plan for repairing one topic's segment list: how the list differs from the stored objects.
+/// How one topic's segment list differs from the stored objects.
 pub(super) struct Repair {
     pub(super) topic: String,
     /// The segment list on which this plan is based.
@@ -35,8 +35,8 @@ pub(super) struct Repair {
     queues: QueueRanges,
     /// The offsets in `found` that had been recorded as lost.
     regained: Vec<QueueRange>,
-    /// The number of messages in `found` that may have been counted as lost without their offsets (unlocated losses).
-    /// Their segment begins in the part of the log with losses, but has no offset that is recorded as lost.
+    /// The number of messages in `found` that may have been counted as unlocated losses. Their segment begins below
+    /// `skipped_to`, but regains no offset that is recorded as lost.
     maybe_regained: i64,
 }
 
@@ -114,8 +114,8 @@ impl Archiver {
     }
 
     /// Chooses the unlisted objects that fill a gap in the list, both by log offsets and by queue offsets. Any other
-    /// object must stay unlisted. It is a repeated upload, or belongs to a deleted topic with the same name. If this
-    /// store was restored from a backup, the original broker may also have written it.
+    /// object must stay unlisted: it is a repeated upload, belongs to a deleted topic with the same name, or was
+    /// written by the broker from whose backup this store was restored.
     pub(super) async fn plan_repair(
         self: &Arc<Self>,
         topic: &str,
@@ -212,8 +212,8 @@ impl Archiver {
         widen_ranges(&mut later_offsets, local);
         let next_offset = |id| later_offsets.get(id).map(|later| later.start);
         // A segment of a deleted topic with the same name may fit by chance, so each of the candidate's queues must
-        // also exist in `later_offsets`. The risk is greatest if no listed segment precedes the candidate, and no loss
-        // explains why it is unlisted. Each queue must then end exactly where it resumes.
+        // also exist in `later_offsets`. The risk is greatest if no listed segment precedes the candidate and no loss
+        // explains why it is unlisted. In that case, each queue must also end exactly where its later offsets begin.
         let is_of_this_topic = if may_have_been_lost || !before.is_empty() {
             queues.keys().all(|id| next_offset(id).is_some())
         } else {
@@ -224,17 +224,17 @@ impl Archiver {
         Ok((is_of_this_topic || self.is_list_lost()) && precedes(&queues, &later_offsets))
     }
 
-    /// Whether the journal may have lost the segment lists. It records a completed claim of the archive before it lists
-    /// any segment, so a journal without that record may have lost both.
+    /// Whether the journal may have lost the segment lists. The journal records a completed claim of the archive before
+    /// it lists any segment, so if that record is missing, the lists may be missing too.
     pub(super) fn is_list_lost(&self) -> bool {
         self.archived
             .owner()
             .is_none_or(|owner| owner.ownership == Ownership::Claimed)
     }
 
-    /// Whether a segment may be listed again. Regular uploads continue from the later of `listed_end` and the start of
-    /// the local log, so the segment must begin before that. It must also end within this log, and be neither expired
-    /// nor deleted.
+    /// Whether a segment may be listed again. It must begin before the offset from which regular uploads continue,
+    /// which is the later of `listed_end` and the start of the local log. It must also end within this log, and be
+    /// neither expired nor deleted.
     fn is_relist_candidate(&self, topic: &str, segment: &Segment, listed_end: i64) -> bool {
         segment.from < listed_end.max(self.store.log().min_offset().get())
             && segment.to <= self.log.end()

@@ -1,7 +1,7 @@
 //! The archiver's upload loop, and its error reporting. The expiry loop is started here too.
 //!
-//! Each round does whatever is due. Every member checks the marker, the object that names the archive's owner. A master
-//! then audits the archive, and uploads new messages.
+//! In each round, every member checks the marker if that is due. A master then audits the archive, and uploads new
+//! messages.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -142,7 +142,6 @@ impl Archiver {
         }
     }
 
-    /// Forgets a job's failures, except for the topics that still need the job.
     pub(super) fn retain_job_errors(&self, job: Job, is_needed: impl Fn(&str) -> bool) {
         let faults = &mut self.state.lock().topic_errors;
         faults.retain(|(failed, topic), _| *failed != job || is_needed(topic));

@@ -20,8 +20,7 @@ const MAX_CLEANER_WAIT: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(crate) struct ArchiveStatus {
     pub(crate) location: Option<String>,
-    /// Whether the broker leaves the archive unchanged until an operator takes ownership of it with
-    /// `mqadmin archive adopt`.
+    /// Whether the archive is read-only until an operator runs `mqadmin archive adopt`.
     pub(crate) is_read_only: bool,
     pub(crate) problem: Option<String>,
     /// Bytes of the commit log that are due for deletion, but are kept until their messages are archived.
@@ -69,7 +68,6 @@ impl Archiver {
         }
     }
 
-    /// Whether archiving is enabled for a topic, or the archive still has segments of it.
     pub(super) fn is_in_use(&self, topic: &str) -> bool {
         self.archived.with_entry(topic, ArchivedTopic::is_in_use) == Some(true)
     }
@@ -97,7 +95,7 @@ impl Archiver {
         status.waiting_since_ms = backlog.and_then(|backlog| backlog.first_ms);
         status.lost_messages = entry.lost;
         if status.messages > 0 {
-            // The first segment may begin with hidden messages, so take the later of its start and the low watermark.
+            // The first segment may begin with messages that the low watermark hides.
             let watermark_ms = low_watermarks
                 .get(topic)
                 .map(|watermark| watermark.before_ms);

@@ -13,7 +13,7 @@ pub(crate) struct Inventory(pub(super) BTreeMap<String, StoredTopic>);
 
 #[derive(Default)]
 pub(super) struct StoredTopic {
-    /// The topic's segments, as far as the object listing describes them. Their contents are not read.
+    /// Only the fields that follow from an object's name and length are set.
     pub(super) objects: Vec<Segment>,
     /// `None` if the manifest is missing or damaged.
     pub(super) manifest: Option<TopicManifest>,

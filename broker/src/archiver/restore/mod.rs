@@ -7,8 +7,7 @@
 //! 1. Make a `RestorePlan` for each topic of the `Inventory`. This changes nothing.
 //! 2. Become the archive's owner.
 //! 3. Write each topic's settings and segment list to the journal, and advance its queues. The settings come from the
-//!    topic's manifest, an object beside its segments. A store from a backup may already know the topic, and what it
-//!    knows is merged with the manifest.
+//!    topic's manifest, which is merged with what a store from a backup already knows.
 //! 4. Pad the commit log, and make the store durable.
 //! 5. Update the manifests.
 
@@ -39,8 +38,8 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// The commit log is padded in steps of this many bytes, with a progress report for each.
 const PADDING_STEP: i64 = 1 << 30;
 
-/// The flag file that exists during a restore. Until the log is padded, segments may reach beyond its end. The broker
-/// must not start then: new messages would get log offsets that count as archived, and never be uploaded.
+/// The flag file that keeps the broker from starting during a restore. Until the log is padded, segments may reach
+/// beyond its end, so new messages would get log offsets that count as archived, and never be uploaded.
 fn unfinished_file(config: &BrokerConfig) -> PathBuf {
     config.store.store_path_root_dir.join("archive.unfinished")
 }
@@ -85,14 +84,13 @@ impl Archiver {
         self.check_disk_space(log_end)?;
         let plans = self.plan_topics(inventory, report).await?;
 
-        // Changes begin here. The flag file keeps the broker from starting until they are complete.
+        // Changes begin here.
         let file = unfinished_file(&self.config.get());
         let created = std::fs::File::create(&file).and_then(|file| file.sync_all());
         created.map_err(|error| StoreError::io(&file, "create", error))?;
         // Take over the archive. `mqadmin restore` leaves a file in the store that makes the archive read-only.
         // `record_restore` replaces that file with a journal record, which `write_owner` then overrides.
         self.record_restore(i64::MAX)?;
-        // The marker is the object that names the archive's owner.
         self.read_marker().await?;
         self.write_owner(self.put_marker().await?, Ownership::Marked)
             .await?;
@@ -192,7 +190,7 @@ impl Archiver {
         let retired = self.entry(topic).retired;
         let is_retired = |segment: &Segment| retired.contains_key(&segment.upload_id);
         // A removal retires all listed segments, so the newest must be retired. The outage may also have left uploads
-        // that were never listed, and so never retired. For those uploads it is enough that they predate the topic's
+        // that were never listed, and so never retired. Such an upload counts as removed if it predates the topic's
         // deletion.
         last.is_some_and(is_retired)
             && stored.objects.iter().all(|object| {
@@ -222,9 +220,8 @@ impl Archiver {
         Ok(())
     }
 
-    /// Updates and saves a topic's manifest. An earlier takeover of the archive may have marked restored segments as
-    /// `abandoned`, so that mark is removed. `expired` says how long ago segments expired. Clearing it restarts the
-    /// grace period before their deletion.
+    /// Saves a topic's manifest with fresh grace periods, and without the `abandoned` marks that an earlier takeover
+    /// may have put on the restored segments.
     async fn restore_manifest(self: &Arc<Self>, plan: &RestorePlan) -> Result<(), Refusal> {
         let mut manifests = self.manifests.lock().await;
         let cached = self.load_manifest(&mut manifests, &plan.topic).await?;
@@ -235,8 +232,8 @@ impl Archiver {
         self.save_manifest(&plan.topic, cached).await
     }
 
-    /// Writes a topic's settings: the manifest's, else the store's, else defaults. All archived queues are made
-    /// readable.
+    /// Writes a topic's settings, taken from the manifest, or else from the store, or else from the defaults. All
+    /// archived queues are made readable.
     fn restore_settings(&self, plan: &RestorePlan) -> Result<(), Refusal> {
         let queue_count = plan.queues.keys().last().map_or(1, |id| id + 1);
         self.write_topic(&plan.topic, plan.retention_hours, |existing| {
@@ -281,11 +278,11 @@ impl Archiver {
             .or_else(|| self.log.tables().low_watermarks.get(topic))
             .unwrap_or_default();
         purged.raise(manifest.purged.clone());
-        // 0 would mean that the extent of purges is unknown, and so forbid recovering expired messages. `LOWEST` hides
+        // 0 would mean that the extent of purges is unknown, so no expired message could be recovered. `LOWEST` hides
         // no message.
         purged.below = purged.below.max(LowWatermark::LOWEST);
-        // A missing segment normally shows as a gap between its neighbours, but a missing first or last one does not.
-        // The manifest therefore names those two. List them even if their objects are missing.
+        // List the first and the last segment even if their objects are missing, because no gap between neighbours
+        // would reveal their loss.
         let mut missing_boundaries = manifest.boundary_segments.clone();
         missing_boundaries.retain(|segment| {
             !overlaps(segments, segment)
@@ -339,10 +336,9 @@ impl Archiver {
         Ok(())
     }
 
-    /// Called if the archive has later messages than the store. Makes the local queues continue after the archived
-    /// offsets. For example, if a local queue ends at 100 and the archive at 150, the next message must get offset 150.
-    /// A queue cannot skip offsets, so it drops its entries and restarts at 150. The archive has the dropped messages
-    /// too.
+    /// Makes the local queues continue after the archived offsets, if the archive is ahead of the store. A queue cannot
+    /// skip offsets, so if it ends at 100 and the archive at 150, it drops its entries and restarts at 150. The archive
+    /// has the dropped messages too.
     fn advance_queues_past_archive(&self, plan: &RestorePlan) -> Result<(), Refusal> {
         let topic = &plan.topic;
         let mut writer = self.log.writer()?;

@@ -1,6 +1,5 @@
-//! Plans what `mqbroker --restore-archive` does with one topic: which stored segments form a consistent sequence, which
-//! retention time applies, and whether the local store agrees with the archive. Planning changes nothing, and keeps no
-//! segment index in memory.
+//! Plans what `mqbroker --restore-archive` does with one topic. Planning changes nothing, and keeps no segment index in
+//! memory.
 //!
 //! The broker's own list of segments was lost with its store, or is as old as the backup. The stored objects cannot
 //! simply replace it, because some are purged, uploaded twice, abandoned or damaged. So `plan_restore` takes these
@@ -126,8 +125,7 @@ impl Archiver {
         let manifest = &plan.manifest;
         let entry = self.entry(&plan.topic);
         objects.sort_unstable_by_key(|object| object.upload_id);
-        // The segments that the local store already lists, and whose objects exist. Other objects that overlap them are
-        // left out.
+        // Listed segments whose objects exist take precedence over other objects that overlap them.
         let listed_segments = Vec::from_iter(
             entry
                 .segments
@@ -149,9 +147,9 @@ impl Archiver {
             .map(|object| object.to)
             .max();
         objects.retain(|object| {
-            // When a broker takes over an archive, the previous owner may have uploaded segments beyond `fork_offset`,
-            // where the new owner's list ends. The manifest marks them as abandoned. Once the new owner has archived
-            // past that offset, its messages replace the abandoned ones.
+            // An abandoned segment comes from the archive's previous owner, and reaches beyond `fork_offset`, where the
+            // new owner's list ended at the takeover. Once the new owner has archived past that offset, its messages
+            // replace the abandoned ones.
             let is_replaced = manifest
                 .abandoned
                 .get(&object.upload_id)
@@ -204,8 +202,8 @@ impl Archiver {
         }
         plan.segments.reverse();
         // The restore must know where the queues end, or new messages would reuse archived offsets. The newest object
-        // records those ends, but was skipped above if it is damaged. Refuse in that case, unless the manifest is
-        // recent enough to supply the ends: its `boundary_segments` must reach as far as that object.
+        // records those ends. If that object is damaged, only the manifest can supply them, provided that its
+        // `boundary_segments` reach as far as the object.
         let known_end = plan
             .segments
             .iter()
