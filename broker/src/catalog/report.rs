@@ -24,8 +24,7 @@ const MAX_EXPECTED_PAUSE: Duration = Duration::from_secs(120);
 const MAX_NAMED_TOPICS: usize = 50;
 
 impl Catalog {
-    /// Whether this broker follows the catalog: according to the verdict or, before there is one, inferred from the
-    /// local copy.
+    /// The membership according to the verdict. Before there is a verdict, it is inferred from the local copy.
     pub(crate) fn membership(&self) -> CatalogMembership {
         let from_verdict = self
             .view
@@ -41,9 +40,8 @@ impl Catalog {
     }
 
     pub(crate) fn report(&self) -> MembershipReport {
-        // Read this flag before the version. Otherwise the broker could catch up in between, and report itself as
-        // caught up with an outdated version. A slave waits for the reported version, and so would stop waiting too
-        // early.
+        // Read this flag before the version. Otherwise the broker could catch up in between, and report an outdated
+        // version as caught up. A slave that waits for that version would then stop waiting too early.
         let is_caught_up = self.log.catch_up.is_current();
         let pending = self.view.lock().pending.clone();
         let mut report = MembershipReport::default();
@@ -145,7 +143,7 @@ impl Catalog {
         self.log.refuse_while_fenced().err().unwrap_or_else(behind)
     }
 
-    /// A warning for the health check: why this broker does not follow the catalog, or what it could not apply.
+    /// Why this broker does not follow the catalog, or what it could not apply.
     pub(crate) fn warning(&self) -> Option<String> {
         self.why_not_following().or_else(|| self.pending_warning())
     }

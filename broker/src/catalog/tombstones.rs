@@ -25,13 +25,12 @@ use super::{Catalog, Requester, SyncState};
 
 /// Messages stored within this time after a tombstone are deleted too, to allow for clock skew and propagation delay.
 const GRACE_MS: i64 = 10_000;
-/// Limits the search for a deleted topic's waiting messages. If an internal queue has got more messages than this since
-/// the tombstone, one of them is assumed to belong to the topic, which is then closed.
+/// Limits the search for a deleted topic's waiting messages. If an internal queue has received more messages than this
+/// since the tombstone, the topic is assumed to have one of them, and is closed.
 const MAX_SEARCHED: i64 = 10_000;
 
 impl Catalog {
-    /// Proposes a catalog change that replaces the topic's entry with a tombstone, and removes the consume modes that
-    /// groups have set for the topic.
+    /// Replaces the topic's catalog entry with a tombstone, and removes the groups' consume modes for the topic.
     pub(crate) async fn delete_everywhere(
         &self,
         topic: &str,
@@ -63,9 +62,9 @@ impl Catalog {
         self.change_authorized(requester, edit).await
     }
 
-    /// Restores the settings of a topic that was deleted and then created again. Applying the tombstone removes the
-    /// topic's settings and the groups' consume modes for it, even if they belong to the new topic. So this schedules
-    /// the topic's entry, and the entries of all groups with consume modes, to be applied again.
+    /// Applying a tombstone removes the topic's settings and the groups' consume modes for it, even if they belong to a
+    /// new topic of the same name. To restore them, this schedules the topic's entry, and the entries of all groups
+    /// with consume modes, to be applied again.
     pub(super) fn schedule_reapply_after_deletion(&self, sync: &mut SyncState, content: &Content) {
         let mut dependents = Vec::new();
         let mut may_delete = false;
@@ -82,7 +81,7 @@ impl Catalog {
         sync.unapplied.extend(dependents);
     }
 
-    /// Deletes a topic. If it may have messages newer than the tombstone, removes its permissions instead and fails, so
+    /// Deletes a topic. If the topic may have messages newer than the tombstone, this closes it instead and fails, so
     /// that the tombstone is retried.
     pub(super) fn apply_tombstone(
         &self,
@@ -105,7 +104,6 @@ impl Catalog {
         } else if self.store.queues().of_topic(topic).is_empty()
             && self.log.tables().offsets.groups_of(topic).is_empty()
         {
-            // Nothing of the topic exists at this set.
             return Ok(());
         }
         let version = batch.next_topics_version();
@@ -122,7 +120,6 @@ impl Catalog {
     }
 
     fn check_no_messages_after(&self, topic: &str, cutoff_ms: i64) -> Result<(), Refusal> {
-        // If neither the clock nor the log's last timestamp has passed the cutoff, no message can be newer than it.
         if self
             .clock
             .now_ms()
@@ -133,8 +130,8 @@ impl Catalog {
         }
         let set = &self.identity.name;
         let queue_count = self.metadata.topics.queue_count(topic);
-        // The search below sees only messages that are readable in the consume queues. So postpone the deletion while
-        // some are appended but not readable yet.
+        // The search below sees only readable messages, so postpone the deletion while some are appended but not
+        // readable yet.
         let has_unreadable_messages = |id| {
             self.store.log_store().next_queue_offset(topic, id)
                 > self.store.reader().max_offset(topic, id)
@@ -194,8 +191,8 @@ impl Catalog {
     }
 }
 
-/// Removes a topic's permissions. Retry and dead-letter topics are exempt, because the catalog does not hold their
-/// permissions, and so could not restore them.
+/// Retry and dead-letter topics are not closed, because the catalog does not hold their permissions, and so could not
+/// restore them.
 fn close_topic(mut topic: FullTopic, batch: &mut Batch<'_>) {
     if topic.perm != 0 && !is_retry_or_dlq_topic(&topic.topic_name) {
         Arc::make_mut(&mut topic.base).perm = 0;
@@ -203,16 +200,15 @@ fn close_topic(mut topic: FullTopic, batch: &mut Batch<'_>) {
     }
 }
 
-/// Makes room for one more tombstone. Records the revision of the newest tombstone dropped, so that a broker set with
-/// an older copy of the catalog knows that it may have missed a deletion.
+/// Makes room for one more tombstone. Records the revision of the newest one dropped, so that a set with an older local
+/// copy knows that it may have missed a deletion.
 fn drop_oldest_tombstones(content: &Content, edits: &mut Edits) {
     let mut tombstones: Vec<&Entry> = content.of_kind(Kind::Mark).collect();
     let excess = (tombstones.len() + 1).saturating_sub(MAX_TOMBSTONES);
     tombstones.sort_by_key(|tombstone| tombstone.revision);
     for tombstone in &tombstones[..excess] {
         edits.remove(Kind::Mark, tombstone.name());
-        // The catalog has a single `DroppedMarks` entry, whose name is empty. Each iteration overwrites it, so the
-        // newest revision remains.
+        // Each iteration overwrites the single `DroppedMarks` entry, so the newest revision remains.
         edits.set(
             "",
             &DroppedMarks {

@@ -56,8 +56,7 @@ impl Catalog {
                 let catalog_entry = content.get::<TopicEntry>(&topic.topic_name)?;
                 let is_in_catalog = catalog_entry.is_some();
                 let name = &topic.topic_name;
-                // Start from the catalog's entry, or else from the local topic. If the topic was auto-created at
-                // another set, start from an empty entry. `existing` is `None` only for a new topic.
+                // `existing` is `None` only for a new topic.
                 let existing = catalog_entry
                     .or_else(|| Some(self.entry_of_topic(&self.metadata.topics.entry(name)?)))
                     .or_else(|| {
@@ -104,12 +103,10 @@ impl Catalog {
         ))
     }
 
-    /// Finds topics that look new, but exist at another broker set.
+    /// Returns the topics that have a route but no catalog entry, as a topic that was auto-created at another set may.
     ///
-    /// Shortening an existing topic's retention deletes messages, and so needs the right to delete. A topic that was
-    /// auto-created at another set may have no catalog entry, and would escape that check. So this returns the topics
-    /// that have a route but no entry. Routes are queried only if the request changes the retention and the requester
-    /// lacks the right to delete.
+    /// Shortening an existing topic's retention needs the right to delete, and such a topic would escape that check by
+    /// looking new. So routes are queried only if the request changes the retention and the requester lacks that right.
     async fn find_auto_created_topics(
         &self,
         topics: &[FullTopic],
@@ -236,7 +233,6 @@ impl Catalog {
                 entry.place(set, placement);
             }
         }
-        // A request that names its sets fails if none of them has the topic in the end.
         match (sets, remark) {
             (Some(sets), Some(remark)) if !sets.iter().any(|set| entry.sets.contains_key(set)) => {
                 Err(Refusal::error(remark))
@@ -282,7 +278,7 @@ impl Catalog {
         Ok(())
     }
 
-    /// Adds the attributes of the topic's catalog entry to an update of the local topic table.
+    /// Adds the attributes of the topic's catalog entry to an update of the local table.
     fn with_catalog_attributes(&self, mut topic: FullTopic) -> FullTopic {
         let entry: TopicEntry = self.local_copy().get(&topic.topic_name).unwrap_or_default();
         let catalog_attributes = entry
@@ -330,7 +326,7 @@ impl Catalog {
                     edits.set(name, &entry);
                 }
             }
-            // Delete locally before proposing: a set that still had the topic would add its placement again.
+            // Delete locally before proposing, because a set that still had the topic would add its placement again.
             self.delete_local_topic(name)
         };
         let (deletion, _) = self.change_journalled(edit).await?;
@@ -343,8 +339,8 @@ impl Catalog {
             .delete_topic(name, || self.dismiss_consumers(name))
     }
 
-    /// Ends the long polls of a deleted topic. Also discards what `new_sets` has learnt about the groups that read the
-    /// topic at other sets, because a new topic of the same name may have other readers.
+    /// Ends the long polls of a deleted topic. Also discards what `new_sets` knows about its readers at other sets,
+    /// because a new topic of the same name may have other readers.
     pub(super) fn dismiss_consumers(&self, deleted_topic: &str) {
         let new_sets = &self.positions.new_sets;
         new_sets
@@ -404,8 +400,8 @@ fn extras_of(entry: &TopicEntry) -> TopicExtras {
     extras
 }
 
-/// Cancels any unfinished resize, before the placements change again. Fails if the resize has paused sends to the
-/// topic. A resize that has not paused them is only waiting to lower the read queue counts, and can be dropped.
+/// Cancels any unfinished resize, or fails if the resize has paused sends to the topic. Any other resize is only
+/// waiting to lower the read queue counts, and can be dropped.
 fn cancel_resize(entry: &mut TopicEntry, name: &str) -> Result<(), Refusal> {
     if entry.is_paused() {
         return Err(Refusal::error(format!(

@@ -1,11 +1,7 @@
 //! Applies the topic entries of the catalog to the topic table, and exports the table as entries.
 //!
-//! Applying an entry adds changes to a `Batch`, which the caller writes. After an error, the changes stay in the batch,
-//! and the entry stays pending.
-//!
-//! This set may have a topic although the topic's entry does not list the set. `apply_topic` then keeps the local
-//! placement and notes the topic in `batch.unplaced`. Later, `add_unlisted_placement` adds that placement to the
-//! catalog.
+//! If this set has a topic whose entry does not list the set, `apply_topic` keeps the local placement and notes the
+//! topic in `batch.unplaced`. Later, `add_unlisted_placement` adds that placement to the catalog.
 
 use std::sync::Arc;
 
@@ -35,7 +31,7 @@ impl Catalog {
         let Some(entry) = entry else {
             return Ok(());
         };
-        // Fail while a tombstone of this topic is pending: the earlier deletion must be applied first.
+        // A pending deletion of this topic must be applied first.
         if let Some(why) = self.why_pending(&Kind::Mark.key(name)) {
             return Err(Refusal::error(why));
         }
@@ -45,7 +41,7 @@ impl Catalog {
             batch.unplaced.insert(name.to_owned());
         }
         // `entry.left` lists the sets from which the topic was removed. Such a set gets no queues and no permissions
-        // (`NONE`). Any other set that the entry does not list keeps its placement.
+        // (`NONE`).
         let placement = match (entry.sets.get(&self.identity.name), &existing) {
             (Some(placement), _) => *placement,
             (None, Some(_)) if entry.left.contains(&self.identity.name) => Placement::NONE,
@@ -95,8 +91,7 @@ impl Catalog {
         }
         topic.write_queue_nums = placement.write;
         topic.perm = placement.perm;
-        // Check that the queues to be removed have no unread messages. A retired set skips this, because the operator
-        // has given up its messages.
+        // A retired set skips the check for unread messages, because the operator has given them up.
         let reduction_check = match self.is_retired() {
             true => Ok(()),
             false => self
@@ -239,8 +234,8 @@ impl Catalog {
         }
         copy_topic_flags(&mut entry, topic);
         let mut placement = Placement::of(topic);
-        // A topic whose tombstone is pending has been closed: its permissions are removed. Export it as readable and
-        // writable, so that `mqadmin cluster join` keeps the topic and makes it usable again.
+        // A topic whose tombstone is pending has been closed. Export it as readable and writable, so that
+        // `mqadmin cluster join` keeps the topic and makes it usable again.
         if self.why_pending(&Kind::Mark.key(name)).is_some() {
             placement.perm = perm::READ | perm::WRITE;
         }

@@ -1,7 +1,6 @@
 //! Synchronizes the users and access policies of a set with the catalog.
 //!
-//! Users have passwords, so a broker stores them in `users.json`, and not in the commit log like other metadata.
-//! Changes travel in four ways:
+//! Users have passwords, so a broker stores them in `users.json`, and not in the journal. Changes travel in four ways:
 //!
 //! - `apply_users`: from the catalog to a master, whose slaves replicate them.
 //! - `change_users`: from an admin request to the catalog.
@@ -54,9 +53,7 @@ impl Catalog {
             .cloned()
     }
 
-    /// Whether a set that has not joined yet can replace its users with the catalog's without losing local changes. It
-    /// should do so as early as possible, so that administrators who were deleted from the catalog lose their access
-    /// here too.
+    /// Whether a set that has not joined yet can replace its users with the catalog's without losing local changes.
     pub(super) fn may_adopt_users_before_join(&self, catalog: &Version) -> bool {
         let Some(local_users) = self.replication.users.as_ref().map(|users| users.active()) else {
             return false;
@@ -84,8 +81,8 @@ impl Catalog {
         }
     }
 
-    /// Changes the users of the cluster by applying `edit` to them. `edit` also receives the names of all signers. It
-    /// runs after this broker has caught up, so it can recheck the requester's rights against the latest users.
+    /// Changes the users of the cluster. `edit` also receives the names of all signers. It runs after this broker has
+    /// caught up, so it can recheck the requester's rights against the latest users.
     pub(crate) async fn change_users<T: Send>(
         &self,
         mut edit: impl FnMut(&mut Users, Vec<String>) -> Result<T, Refusal> + Send,
@@ -102,14 +99,13 @@ impl Catalog {
                 })
             })
             .await?;
-        // The catalog has the change, but this broker may have failed to apply it. Such a failure is recorded as a
-        // pending `Kind::User` entry with an empty name. Check for it even if `edit` changed nothing, so that repeating
-        // the request does not report success.
+        // The catalog has the change, but this broker may have failed to apply it. Check even if `edit` changed
+        // nothing, so that a repeated request does not report success.
         self.why_pending(&Kind::User.key(""))
             .map_or(Ok(outcome), |why| Err(self.not_applied_error(&why)))
     }
 
-    /// The signers of all sets that are not retired. For this set, its current accounts count instead of its catalog
+    /// The signers of all sets that are not retired. For this set, the current accounts are used instead of the catalog
     /// entry.
     fn signers_in(&self, catalog: &Content) -> Vec<String> {
         let is_retired = |set| {
@@ -135,15 +131,14 @@ impl Catalog {
         (accounts != known.accounts).then_some(Signers { accounts, ..known })
     }
 
-    /// A background loop that proposes three things that only this master knows: passwords edited in `users.json`, its
-    /// set's signers, and its users if the catalog has none yet.
+    /// Keeps proposing what only this master knows: passwords edited in `users.json`, its set's signers, and its users
+    /// if the catalog has none yet.
     pub(super) async fn run_user_sync(&self) {
         let Some(local_users) = &self.replication.users else {
             return;
         };
         let mut catalog_applied = self.watch_rounds();
         loop {
-            // `None` unless this broker is a master that follows the catalog.
             let has_local_changes = self.latest().map(|catalog| {
                 may_block(|| {
                     !local_users.match_catalog() || self.changed_signers(&catalog).is_some()
@@ -161,14 +156,14 @@ impl Catalog {
             });
             match has_local_changes {
                 Some(_) => tokio::time::sleep(CHECK_INTERVAL).await,
-                // Wait until the catalog is next applied. `self` owns the sender, so this cannot fail.
+                // `self` owns the sender, so this cannot fail.
                 None => _ = catalog_applied.changed().await,
             }
         }
     }
 
-    /// A slave normally gets its users from its master. Without a master it still serves reads and checks access, so it
-    /// polls the name servers for changes of users. Returns when this broker is a master.
+    /// Polls the name servers for changes of users while this slave has no master, because it still serves reads and
+    /// checks access. Returns when this broker is a master.
     pub(super) async fn poll_users_without_master(&self) {
         let Some(local_users) = &self.replication.users else {
             return;
@@ -178,7 +173,6 @@ impl Catalog {
             let lacks_master = !self.log.catch_up.is_current()
                 || self.replication.master.replication_problem().is_some();
             if !lacks_master || self.users_version().is_none() {
-                // No poll is needed: the master supplies the users, or this slave's users are not from a catalog.
                 catalog = Content::default();
             } else if let Err(why) = self.fetch_users(local_users, &mut catalog).await {
                 // Debug level suffices: the health report already shows a missing master or an unwritable file.
@@ -233,14 +227,12 @@ fn edit_users<T>(
 ) -> Result<T, Refusal> {
     let before = CatalogUsers::of(catalog).users;
     let active_users = local_users.active();
-    // A catalog that has never had users starts with this set's users.
     let is_first = CatalogUsers::last_change(catalog).is_none();
     let mut after = Users::clone(if is_first { &active_users } else { &before });
     after.take_edited_passwords(&active_users, catalog);
     let outcome = edit(&mut after)?;
     after.add_edits(&before, catalog, edits)?;
-    // If these are the catalog's first users, treat any concurrent change of the catalog as a conflict. That way only
-    // one set provides the first users.
+    // Treat any concurrent change of the catalog as a conflict, so that only one set provides the first users.
     edits.needs_same_revision = is_first;
     Ok(outcome)
 }

@@ -58,7 +58,7 @@ impl FilterServerRegistry {
         refused.map(|entry| entry.connection.clone()).collect()
     }
 
-    /// Picks the first runner from position `affinity` on, avoiding those that failed recently. So the same `affinity`
+    /// Picks the first runner from position `affinity` on, avoiding those that failed recently. The same `affinity`
     /// picks the same runner as long as none fails.
     pub(crate) fn pick_runner(&self, affinity: usize) -> Option<Connection> {
         let entries = self.entries.lock();
@@ -120,8 +120,7 @@ impl FilterServerRegistry {
         lacking.map(|entry| entry.connection.clone()).collect()
     }
 
-    /// Adds the filter server on this connection and returns `true`. If it is registered already, only renews its
-    /// registration time and returns `false`.
+    /// Adds the filter server on this connection and returns `true`, or renews its registration and returns `false`.
     pub(crate) fn register(
         &self,
         connection: &Connection,

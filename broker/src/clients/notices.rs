@@ -1,5 +1,4 @@
-//! The set of consumer groups whose membership has changed, and whose members the broker has yet to notify so that they
-//! rebalance.
+//! The consumer groups whose members the broker has yet to tell to rebalance.
 
 use std::collections::HashSet;
 

@@ -9,19 +9,19 @@ use crate::base::{HashMap, Mutex, Refusal};
 use crate::config::BrokerConfig;
 use crate::selector::PullFilter;
 
-/// Requests up to this size are exempt from the byte limit; other settings limit their number. Otherwise a few large
-/// requests could use up the limit and lock out ordinary pulls and admin requests, which are small.
+/// Requests up to this size are exempt from the byte limit, and other settings limit their number. Without the
+/// exemption, a few large requests could use up the limit and lock out ordinary pulls and admin requests.
 const MAX_EXEMPT_BYTES: usize = 2 << 10;
 
-/// A guard that counts a request's bytes against the limit until it is dropped. Holds `None` for an exempt request.
+/// Counts a request's bytes against the limit until it is dropped. Holds `None` for an exempt request.
 #[derive(Default)]
 pub(crate) struct Admission(Option<Arc<Charge>>);
 
 #[derive(Default)]
 pub(crate) struct PendingRequests {
     bytes: ByteCount,
-    /// The bytes charged for each selector (a compiled SQL filter), keyed by the selector's memory address. Requests
-    /// with the same expression share one selector, which is charged once.
+    /// The charge for each selector (a compiled SQL filter), by the selector's memory address. Requests with the same
+    /// expression share one selector, which is charged once.
     selectors: Mutex<HashMap<usize, Weak<Charge>>>,
 }
 

@@ -53,7 +53,7 @@ pub struct Member {
     pub(crate) topics: Arc<[MemberTopic]>,
 }
 
-/// One member's subscription to a topic, reduced to what is needed to compare it with other members'.
+/// One member's subscription to a topic, reduced to what a comparison with other members needs.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct MemberTopic {
     pub(crate) name: String,
@@ -86,8 +86,8 @@ impl Member {
         self.address != self.connection.peer()
     }
 
-    /// Removes duplicates. A client that uses several proxies is a member once for each proxy, and only the entry with
-    /// the latest heartbeat is kept.
+    /// A client that uses several proxies is a member once for each proxy. This keeps only its entry with the latest
+    /// heartbeat.
     pub(crate) fn deduplicated(mut members: Vec<Self>) -> Vec<Self> {
         members.sort_by(|a, b| (&a.client_id, b.seen_ms).cmp(&(&b.client_id, a.seen_ms)));
         members.dedup_by(|a, b| {
@@ -109,8 +109,7 @@ struct ConsumerGroup {
     members: HashMap<u64, Member>,
     /// The memory of each member's `topics`.
     topic_list_charges: HashMap<u64, Charge>,
-    /// The offsets at which consumers have started, by topic and queue id. Only [`ClientRegistry::begins`] fills this
-    /// map.
+    /// The offsets that [`ClientRegistry::begins`] has recorded, by topic and queue id.
     start_offsets: HashMap<(String, i32), i64>,
 }
 
@@ -135,8 +134,8 @@ struct Tables {
     producers: HashMap<String, HashMap<u64, Member>>,
     /// For request-reply messaging: client id → the producer that has named this id in a heartbeat.
     producer_clients: HashMap<Arc<str>, Member>,
-    /// Client id → the connection on which the client has sent a request, and the reverse map. Replies need these too,
-    /// because a client may send a request before its first heartbeat.
+    /// Client id → the connection on which the client has sent a request, and the reverse map. Replies need these
+    /// besides `producer_clients`, because a client may send a request before its first heartbeat.
     requesters: HashMap<Arc<str>, Requester>,
     requester_by_connection: HashMap<u64, Arc<str>>,
     /// Connection → the names of its groups, each with the charge for that membership.
@@ -205,7 +204,7 @@ impl ClientRegistry {
             .filter(is_new)
             .map(|group| member_bytes(group))
             .sum();
-        // A known subscription is replaced only by one with a higher `sub_version`, so any other adds no memory.
+        // A known subscription is replaced only by one with a higher `sub_version`.
         for consumer in &data.consumer_data_set {
             let group = tables.consumers.get(&consumer.group_name);
             let listed = group.and_then(|group| group.topic_list_charges.get(&connection));
@@ -282,7 +281,7 @@ impl ClientRegistry {
                 }
             }
         }
-        // The latest heartbeat defines the group's topics, so drop those that it does not list.
+        // The latest heartbeat defines the group's topics.
         let before = group.subscriptions.len();
         group
             .subscriptions
@@ -308,8 +307,8 @@ impl ClientRegistry {
         if let Some(previous_id) = previous_id.filter(|_| is_new_id) {
             tables.forget_producer_client(&previous_id, connection_id);
         }
-        // Route replies for this client id to this connection if the id is free. A connection that has just joined with
-        // this id also takes the id over, unless an open connection of another account holds it.
+        // Replies for a free client id go to this connection. A connection that has just joined with a taken id takes
+        // it over, unless an open connection of another account holds it.
         if is_id_unclaimed || is_new_id && !is_held_by_other_account {
             tables.producer_clients.insert(client, member);
         }
@@ -416,12 +415,12 @@ impl ClientRegistry {
         model == Some(MessageModel::Broadcasting)
     }
 
-    /// As [`Self::subscribes`], but false for a broadcasting group, whose members keep their own offsets.
+    /// Like [`Self::subscribes`], but false for a broadcasting group, whose members keep their own offsets.
     pub(crate) fn commits_in(&self, group: &str, topic: &str) -> Option<bool> {
         Some(self.subscribes(group, topic)? && !self.broadcasts(group))
     }
 
-    /// `None` if the connection is no member of the consumer group.
+    /// `None` if the connection is not a member of the consumer group.
     pub(crate) fn membership(&self, group: &str, connection: u64) -> Option<Membership> {
         let tables = self.tables.read();
         let group = tables.consumers.get(group)?;
@@ -436,8 +435,8 @@ impl ClientRegistry {
             })
     }
 
-    /// The topics for which an online group commits offsets to this broker: its subscribed topics. Empty for a
-    /// broadcasting group, whose members store their offsets locally.
+    /// The subscribed topics of an online group. Empty for a broadcasting group, because it commits no offsets to the
+    /// broker.
     pub fn topics_of(&self, group: &str) -> Vec<String> {
         let tables = self.tables.read();
         let group = tables.consumers.get(group);
@@ -488,8 +487,8 @@ impl ClientRegistry {
     /// A new connection may take a client id over from an open one, which may be dead without the broker knowing it.
     /// The new connection must have the same account, and must have sent a heartbeat with that id.
     ///
-    /// The heartbeat is required because a consumer that forwards a request sends the requester's id too. That consumer
-    /// would otherwise divert the replies to itself.
+    /// The heartbeat is required because a consumer that forwards a request sends the requester's id too, and would
+    /// otherwise divert the replies to itself.
     pub(crate) fn register_requester(
         &self,
         client_id: &str,
@@ -580,7 +579,7 @@ impl ClientRegistry {
     }
 
     /// Records the offset at which a consumer starts in a queue. `member` is (group, connection id). Ignores a
-    /// connection that is no member, and a topic to which the group does not subscribe.
+    /// connection that is not a member, and a topic to which the group does not subscribe.
     pub fn begins(&self, member: (&str, u64), topic: &str, queue_id: i32, offset: i64) {
         let (group, connection) = member;
         if let Some(group) = self.tables.write().consumers.get_mut(group)
