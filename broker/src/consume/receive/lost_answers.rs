@@ -1,5 +1,5 @@
-//! Requeues the messages of answers that have not reached their consumer. The broker stops keeping the messages
-//! invisible by renewals, and the lost delivery does not count as an attempt.
+//! Requeues the messages of answers that have not reached their consumer. Their renewals stop, and the lost delivery
+//! does not count as an attempt.
 //!
 //! An answer counts as lost if:
 //!
@@ -14,7 +14,6 @@ use super::queue_ref::QueueRef;
 use super::worker_state::GroupWorker;
 
 impl GroupWorker {
-    /// If an earlier request had this attempt id, its answer was lost: makes those messages due at once.
     pub(super) fn requeue_if_repeated(&mut self, attempt_id: &str) {
         let answers = &mut self.answers.by_attempt_id;
         let index = answers
@@ -29,11 +28,10 @@ impl GroupWorker {
         self.requeue(answer, answer.pop_ms);
     }
 
-    /// A periodic check. Requeues each answer whose proxy has hung or disconnected, and forgets the answers whose
-    /// messages are all settled.
+    /// A periodic check, which also forgets the answers whose messages are all settled.
     ///
-    /// A proxy may report that it has forwarded an answer, and disconnect just afterwards. Its report may then still be
-    /// in the worker's mailbox. So the answer is requeued only at the second check that finds the connection closed.
+    /// A proxy may report that it has forwarded an answer, and disconnect while that report is still in the worker's
+    /// mailbox. So an answer is requeued only at the second check that finds the connection closed.
     pub(super) fn requeue_from_lost_proxies(&mut self) {
         let now_ms = self.service.clock.now_ms();
         let mut at_proxies = std::mem::take(&mut self.answers.at_proxies);
@@ -56,8 +54,7 @@ impl GroupWorker {
         self.answers.at_proxies = at_proxies;
     }
 
-    /// The messages of an answer that have not been settled, requeued or redelivered since, each with its in-flight
-    /// state.
+    /// The messages of an answer that have not been settled, requeued or redelivered since.
     fn unsettled_messages(
         &self,
         answer: &Answer,
@@ -69,8 +66,8 @@ impl GroupWorker {
                 let state = self.with_queue(QueueRef::from_wire(queue_id), |queue| {
                     queue.pending_at(offset)
                 })??;
-                // The message is still hidden if the broker renews it for a holder, or if its due time is unchanged. A
-                // delivery time other than the answer's means that it has been redelivered since.
+                // A renewal changes the due time of a message that has a holder. A redelivery changes its delivery
+                // time.
                 let is_still_invisible = state.holder != 0 || Some(state.due_ms) == answer.due_ms;
                 (state.delivered_ms == answer.pop_ms && is_still_invisible)
                     .then_some(((queue_id, offset), state))

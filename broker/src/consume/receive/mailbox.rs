@@ -20,9 +20,10 @@ use super::recent_answers::Answer;
 use super::sdk_clients::SdkClients;
 use super::settlement::{DeliveryHandle, SettleJob};
 
-/// With a selective filter, finding a match can take longer than the request's poll time, which may be zero. So while
-/// messages are still unsearched, a request gets at least this long. This time plus one round of the worker must stay
-/// below one second, because a proxy waits only that long beyond the poll time.
+/// The minimum time that a request gets while messages are still unsearched. With a selective filter, finding a match
+/// can take longer than the request's poll time, which may be zero.
+///
+/// This time plus one round must stay below one second, because a proxy waits only that long beyond the poll time.
 pub(super) const MIN_SEARCH_TIME: Duration = Duration::from_millis(600);
 
 pub(crate) enum Job {
@@ -102,8 +103,7 @@ pub(crate) struct Workers {
     pub(super) mailboxes: Mutex<Directory<Mailbox>, { rank::TABLE }>,
     pub(crate) sdk_clients: SdkClients,
     pub(super) waiters: Arc<AtomicUsize>,
-    /// The (group, topic) pairs in which a FIFO topic is consumed without ordering. They are kept so that the warning
-    /// about each is logged only once.
+    /// The (group, topic) pairs in which a FIFO topic is consumed without ordering, so that each gets only one warning.
     pub(crate) unordered: Mutex<HashSet<(Arc<str>, Arc<str>)>>,
 }
 
@@ -118,8 +118,7 @@ impl Workers {
         mailboxes.for_each_affected(topic, origin, |mailbox| mailbox.wake.notify_one());
     }
 
-    /// Tells all workers to check the rights again. Each refuses the waiting requests of consumers that have lost
-    /// access, and stops renewing their messages.
+    /// Makes all workers refuse the waiters of consumers that have lost access, and stop renewing their messages.
     pub(crate) fn check_rights(&self) {
         for mailbox in self.mailboxes.lock().all() {
             mailbox.post(Job::CheckRights);

@@ -1,14 +1,12 @@
 //! Serves consumer groups that receive and acknowledge single messages (POP of RocketMQ 5.x). A message that is not
 //! acknowledged in time is redelivered from its original commit log record. Start reading at `worker.rs`.
 //!
-//! - A *worker* is the task that processes the requests of one group and topic. It reads the topic's queues and those
-//!   of the group's retry topic. It plans steps without a lock, and writes them to the journal only if the group's
-//!   in-flight state has not changed meanwhile.
+//! - A worker reads the queues of its topic and of the group's retry topic. It plans steps without a lock, and writes
+//!   them to the journal only if the group's in-flight state has not changed meanwhile.
 //! - A *waiter* is a receive request that waits for messages. A *search* reads and filters the queues for one waiter,
 //!   and a *round* is one pass over the waiters.
 //! - A pending message is *due* when it may be delivered.
 //! - To *settle* a message is to acknowledge it, change its invisible time, or report its failure.
-//! - A *holder* is a live consumer whose invisible times the broker *renews*. Holder id 0 means none.
 //! - All topics of a group share one retry topic. A worker that reads a retry of another topic *parks* it: the message
 //!   becomes pending, and is reserved for that topic's worker.
 

@@ -1,6 +1,5 @@
-//! Decides in which order a request searches the queues of a topic of type PRIORITY. Each queue of such a topic is one
-//! priority level. A redelivered message stays in its queue, and so keeps its priority. The queues of the group's retry
-//! topic mix priorities.
+//! Orders the queues of a topic of type PRIORITY for a search. Each queue is one priority level. A redelivered message
+//! stays in its queue, and so keeps its priority. The queues of the group's retry topic mix priorities.
 
 use std::cmp::Reverse;
 
@@ -13,13 +12,12 @@ use super::due::due_retries;
 use super::queue_ref::QueueRef;
 use super::worker_state::GroupWorker;
 
-/// A queue of the retry topic is ranked by the most urgent of its next messages. The ranking looks at up to this many
-/// new messages, and up to this many due ones.
+/// A retry queue is ranked by the most urgent of its next messages. The ranking looks at up to this many new messages,
+/// and as many due ones.
 const LOOK_AHEAD: usize = 32;
 
 impl GroupWorker {
-    /// Sorts the queues by descending urgency. `queue_count` is the topic's number of queues, and so of priority
-    /// levels.
+    /// Sorts the queues by descending urgency.
     pub(super) fn sort_by_priority(&self, ids: &mut [QueueRef], queue_count: i32) {
         let higher_is_more_urgent = self.service.config.get().priority_order_asc;
         let urgency = |priority: i32| {
@@ -48,7 +46,7 @@ impl GroupWorker {
     /// The priorities of the messages that a queue of the retry topic would deliver next.
     fn next_priorities(&self, id: QueueRef) -> Vec<i32> {
         let now_ms = self.service.clock.now_ms();
-        // The reads to make, as (offset, count): one for each due message, and one for the new messages.
+        // Each read is `(offset, count)`.
         let ranges = self.with_queue(id, |queue| {
             let due = due_retries(queue, self.topic_hash, now_ms);
             let offsets = due.flat_map(|(start, run)| start..start + i64::from(run.len));

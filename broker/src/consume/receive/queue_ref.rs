@@ -1,5 +1,5 @@
-//! Identifies a queue of a worker's topic or of its group's retry topic, and collects the steps planned for these
-//! queues. Consumers see the retry queues as extra queues of the topic, with high ids.
+//! The queues of a worker's topic and of its group's retry topic, and the steps planned for them. Consumers see the
+//! retry queues as extra queues of the topic, with high ids.
 
 use crate::state::{MAX_QUEUES, Step, Steps};
 
@@ -53,8 +53,6 @@ impl PlannedSteps {
         self.topic.0.is_empty() && self.retry.0.is_empty()
     }
 
-    /// Sorts each queue's `AddPending` steps before its other steps.
-    ///
     /// The steps may span several journal records, and a crash or a snapshot of the state can fall between two records.
     /// If the cursor had then moved past a message that was not pending yet, that message would never be redelivered.
     pub(super) fn sort_add_pending_first(&mut self) {

@@ -65,7 +65,6 @@ impl GroupWorker {
             Err(ReadError::WouldBlock)
                 if TieredQueue::of(&self.service.store, topic, queue_id).needs_archive(offset) =>
             {
-                // `record_attempt` returns false once this read has waited too long.
                 if self.archive_loads.lock().record_attempt((id, offset)) {
                     return Ok(None);
                 }
@@ -84,7 +83,7 @@ impl GroupWorker {
             .positions
             .count_skipped(self.group_queue(id), offset, filter, &result);
         // These statuses mean that `offset` lies beyond the queue's end, which happens on a new master whose last
-        // messages are not readable yet. Stay at `offset` then.
+        // messages are not readable yet.
         let is_readable = !matches!(
             result.status,
             GetStatus::OffsetOverflowBadly | GetStatus::NoMessageInQueue

@@ -17,10 +17,9 @@ pub(super) const FORWARD_TIMEOUT_MS: i64 = 150_000;
 /// A queue id and an offset.
 pub(super) type MessagePosition = (i32, i64);
 
-/// The messages of one answer, and the time of their delivery (`pop_ms`).
 pub(crate) struct Answer {
     pub(super) pop_ms: i64,
-    /// When the messages become due for redelivery. `None` if the broker extends their invisible time automatically.
+    /// When the messages become due for redelivery. `None` if the broker renews their invisible time.
     pub(super) due_ms: Option<i64>,
     pub(super) positions: Vec<MessagePosition>,
 }
@@ -44,9 +43,9 @@ pub(super) struct ProxiedAnswer {
 
 #[derive(Default)]
 pub(super) struct RecentAnswers {
-    /// Answers with the attempt ids of their requests, the newest first.
+    /// The newest first.
     pub(super) by_attempt_id: VecDeque<(String, Answer)>,
-    /// Answers sent to proxies, by delivery time and first message.
+    /// By delivery time and first message.
     pub(super) at_proxies: BTreeMap<(i64, MessagePosition), ProxiedAnswer>,
     /// The messages whose answer is held back until the journal record of their delivery is durable. No consumer has
     /// them yet, so they must not be redelivered.
@@ -83,8 +82,7 @@ impl RecentAnswers {
         }
     }
 
-    /// Whether all answers are sent: none waits to become durable, or to be forwarded by a proxy. Until then the worker
-    /// must keep running.
+    /// The worker must keep running until this is true.
     pub(super) fn are_all_sent(&self) -> bool {
         self.at_proxies.is_empty() && self.unconfirmed.is_empty()
     }

@@ -26,22 +26,19 @@ pub(super) fn origin_of(message: &MessageView) -> Option<&str> {
     original_topic_of_retry(message.topic(), message.properties())
 }
 
-/// Like [`origin_of`], but takes the message's topic and properties.
 pub(crate) fn original_topic_of_retry<'p>(
     topic: &str,
     properties: Properties<'p>,
 ) -> Option<&'p str> {
     let group = name::group_of_retry_topic(topic)?;
     let origin = properties.get(property::RETRY_TOPIC)?;
-    // The group's own retry or dead-letter topic does not count as an origin.
     let is_of_group = origin == topic || name::group_of_dlq_topic(origin) == Some(group);
     (!is_of_group).then_some(origin)
 }
 
 impl ReceiveService {
-    /// Checks that a consumer may consume the retries or dead letters that its receipt handles name. Each message is
-    /// checked separately, because they may originate from different topics. Messages of ordinary topics need no check
-    /// here.
+    /// Checks that a consumer may consume the retries or dead letters that its receipt handles name. Each is checked
+    /// separately, because they may come from different topics.
     pub(crate) fn authorize_handles(
         &self,
         rights: &Rights,
@@ -64,8 +61,8 @@ impl ReceiveService {
         })
     }
 
-    /// Moves a POP group to the offsets `targets` by writing `steps`, each with its queue id, and wakes the topic's
-    /// workers. Returns the commit log offset at which the written changes end.
+    /// Moves a POP group to `targets` by writing `steps`, each with its queue id. Returns the log offset at which the
+    /// changes end.
     pub(crate) fn move_pop_position(
         &self,
         group: &str,
@@ -100,7 +97,6 @@ impl ReceiveService {
         mode.filter(|_| !topic.starts_with(name::RETRY_PREFIX))
     }
 
-    /// The queues of a group's retry topic in which the group's offset is not at the end.
     pub(super) fn unfinished_retry_queues(&self, group: &str, retry_topic: &str) -> Vec<i32> {
         let topic = self.topics.get(retry_topic);
         let count = topic.map_or(0, |topic| topic.read_queue_nums.min(MAX_QUEUES));

@@ -53,8 +53,7 @@ impl SdkClients {
         Some(client)
     }
 
-    /// Counts a call, or registers the client if it is new. It stays registered for as long as the returned `Arc` is
-    /// kept.
+    /// Counts a call, or registers a new client. The client stays registered while the returned `Arc` is kept.
     pub(crate) fn get_or_register(&self, identity: SdkIdentity<'_>) -> Arc<SdkClient> {
         let identity_hash = self.hasher.hash_one(identity);
         let mut table = self.table.lock();

@@ -1,9 +1,9 @@
-//! Settles received messages: acknowledges, delays or retries them.
+//! Settles received messages.
 //!
 //! A batch of requests is settled optimistically:
 //!
-//! 1. Plan: check each handle against the in-flight state, without changing that state. A handle of the message's
-//!    latest delivery yields a `Step`, the change to make. Other handles are only counted in the answer.
+//! 1. Plan: check each handle against the in-flight state. A handle of the message's latest delivery yields a `Step`.
+//!    Other handles are only counted in the answer.
 //! 2. Write all steps to the journal. If the in-flight state has changed since planning began, write nothing and plan
 //!    again.
 
@@ -24,7 +24,6 @@ use super::worker_state::GroupWorker;
 const DEAD_LETTER_RETRY_MS: i64 = 30_000;
 
 impl GroupWorker {
-    /// Processes a batch of settle requests with one journal write, and answers each.
     pub(super) fn settle(&self, jobs: Vec<SettleJob>) {
         if jobs.is_empty() {
             return;
@@ -53,7 +52,6 @@ impl GroupWorker {
             match self.write(steps, || self.in_flight_versions() == version) {
                 Ok(Some(journal_end)) => break (Ok(journal_end), outcomes),
                 Err(refusal) => break (Err(refusal), outcomes),
-                // The messages in flight have changed since the planning, so plan again.
                 Ok(None) => {}
             }
         };
@@ -82,7 +80,6 @@ impl GroupWorker {
         let mut settled = SettleResult::default();
         for same_queue in handles.chunk_by(|a, b| a.queue_id == b.queue_id) {
             let queue_ref = QueueRef::from_wire(same_queue[0].queue_id);
-            // `None` if the group has no in-flight state for this queue.
             let statuses = self.with_queue(queue_ref, |queue| {
                 same_queue
                     .iter()
@@ -186,8 +183,8 @@ impl GroupWorker {
         let cause = Attempts::Exhausted(run.attempts.max(1) as i32);
         let (topic, queue_id) = self.topic_and_queue_id(queue_ref);
         let retries = &self.service.retries;
-        // No need to wait until the dead letter is durable. The step comes later in the log, so once the step is
-        // durable, the letter is too.
+        // There is no need to wait until the dead letter is durable. The step comes later in the log, so once the step
+        // is durable, the letter is too.
         let _ =
             may_block(|| retries.dead_letter(&self.group, (topic, queue_id, offset), cause, why))?;
         Ok(Step::End(offset..offset + 1))

@@ -53,7 +53,7 @@ pub(crate) struct RenewedTimes {
 }
 
 impl SettleResult {
-    /// Merges in the result for further handles. Only the last result's `renewed` is kept.
+    /// Merges in the result for further handles. Only the last `renewed` is kept.
     pub(crate) fn add(&mut self, other: Self) {
         self.journal_end = self.journal_end.max(other.journal_end);
         self.renewed = other.renewed;

@@ -1,6 +1,5 @@
-//! One attempt of a worker to answer a receive request: validates it, orders the queues, searches them, and delivers
-//! the messages found. A search can make progress without selecting a message, for example by moving a cursor past
-//! messages that a filter drops.
+//! One attempt of a worker to answer a receive request. A search can make progress without selecting a message, for
+//! example by moving a cursor past messages that a filter drops.
 
 use minimq_protocol::body::GroupExtras;
 use minimq_protocol::code::response;
@@ -25,13 +24,13 @@ pub(super) enum TakeOutcome {
     Nothing,
 }
 
-/// What the searches of one pass over the waiting requests share.
+/// What the searches of one round share.
 #[derive(Clone, Copy)]
 pub(super) struct Round {
     /// When the searches of this round must pause.
     pub(super) deadline: Instant,
-    /// Whether this round has already created the cursors of new queues. Doing so visits every queue of the topic, so
-    /// later requests for a single queue do not repeat it.
+    /// Whether this round has already created the cursors of new queues. That visits every queue of the topic, so later
+    /// requests for a single queue skip it.
     pub(super) queues_initialized: bool,
 }
 
@@ -82,19 +81,17 @@ impl GroupWorker {
             error,
         } = Search::new(self, request, limits).run(&queues).await?;
         if request.queue_id.is_none() {
-            // Choose the queue with which the next search begins. If the deadline has interrupted this search,
-            // `resume_at` is the index at which to go on. Otherwise advance by one, but only if messages were found. If
-            // empty searches counted too, the successful ones could always fall on the same few queues, and the other
-            // queues would starve.
+            // Choose the queue with which the next search begins. An interrupted search goes on at `resume_at`. A
+            // complete one advances by one, but only if it found messages. If empty searches advanced too, the
+            // successful ones could always begin at the same few queues, and the others would starve.
             let advance = resume_at.unwrap_or(usize::from(!delivery.selected.is_empty()));
             self.next_queue = (self.next_queue + advance) % queues.len();
         }
-        // The search hit its deadline without any progress. Later searches may do the same, so a queue's error is then
-        // reported below without waiting for a complete search.
+        // The search hit its deadline without any progress. Later searches may do the same, so a queue's error must
+        // then be reported without waiting for a complete search.
         let is_stuck = resume_at.is_some() && delivery.steps.is_empty();
         let is_at_pending_limit = delivery.newly_pending >= limits.pending_capacity;
         let Some(batch) = self.deliver(delivery, request)? else {
-            // The queues' state changed during the search, so search again.
             return Ok(TakeOutcome::Incomplete);
         };
         if !batch.records.is_empty() {

@@ -40,8 +40,6 @@ struct QueueScan {
 }
 
 impl Search<'_> {
-    /// Reads batches from a queue's cursor on, until the queue ends, the answer is full, a limit on pending messages is
-    /// reached, or the time slice is over.
     pub(super) async fn find_fresh(&mut self, id: QueueRef) -> Result<(), NoVerdict> {
         let scan = self.worker.with_queue(id, |queue| QueueScan {
             id,
@@ -79,8 +77,8 @@ impl Search<'_> {
             let last = self.outcome.delivery.selected.last();
             // An ordered search stops as soon as it has something to deliver.
             let is_enough = self.limits.is_in_order && last.is_some();
-            // Delivering a message moves the cursor past it. An explicit step is needed only if the batch does not end
-            // with a selected message.
+            // Delivering a message moves the cursor past it, so a step is needed only if the batch does not end with a
+            // selected message.
             if last.is_none_or(|last| last.queue != id || last.message.queue_offset() != next - 1) {
                 self.plan_step(id, Step::Advance(next));
             }
@@ -162,8 +160,6 @@ impl Search<'_> {
         } else {
             0
         };
-        // In ordered delivery, a message waits if its message group has an earlier pending message, from this search or
-        // a previous one, or if the answer is full.
         let mut must_wait = || {
             !scan.pending_group_keys.insert(group_hash)
                 || self.remaining_count() == 0
@@ -172,7 +168,7 @@ impl Search<'_> {
                     .with_queue(scan.id, |queue| queue.has_pending_in_group(group_hash))
                     == Some(true)
         };
-        // What the message has to wait for. `None` means that it is delivered now.
+        // `None` means that the message is delivered now.
         let due = match verdict {
             Verdict::Dropped => return,
             Verdict::Parked(topic) => Some(Due::Parked(topic)),

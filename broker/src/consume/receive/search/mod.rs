@@ -93,8 +93,7 @@ impl<'w> Search<'w> {
 
     pub(super) async fn run(mut self, queues: &[QueueRef]) -> Result<SearchOutcome, Refusal> {
         for (index, &queue_ref) in queues.iter().enumerate() {
-            // Stop if the answer is full. With priorities, also stop if an earlier queue has messages left, which lower
-            // priorities must not overtake.
+            // If an earlier queue has messages left, lower priorities must not overtake them.
             if self.remaining_count() == 0 || self.limits.is_by_priority && self.outcome.has_more {
                 break;
             }
@@ -113,8 +112,7 @@ impl<'w> Search<'w> {
         Ok(self.outcome)
     }
 
-    /// Searches one queue. Fails only if no filter server answers; other errors are recorded, since other messages may
-    /// still be found.
+    /// Fails only if no filter server answers. Other errors are recorded, because other messages may still be found.
     async fn search_queue(&mut self, queue_ref: QueueRef) -> Result<(), NoVerdict> {
         self.made_progress = false;
         // Choose the order at random, so that neither redeliveries nor new messages starve.
@@ -147,8 +145,8 @@ impl<'w> Search<'w> {
         }
     }
 
-    /// Adds a message to the answer. `attempts` is the number of its earlier deliveries from this queue. `order_key` is
-    /// the hash of its message group for ordered delivery, or else 0.
+    /// `attempts` is the number of the message's earlier deliveries from this queue. `order_key` is the hash of its
+    /// message group for ordered delivery, or else 0.
     fn select(&mut self, queue: QueueRef, message: MessageView, attempts: u32, order_key: u32) {
         self.made_progress = true;
         self.selected_bytes += message.size();
@@ -166,8 +164,7 @@ impl<'w> Search<'w> {
         self.outcome.delivery.steps.push(queue_ref, step);
     }
 
-    /// Reads from a queue. Returns `None` if the deadline has passed, or the messages are being loaded from the
-    /// archive.
+    /// Returns `None` if the deadline has passed, or the messages are being loaded from the archive.
     fn read(
         &mut self,
         queue_ref: QueueRef,
@@ -188,9 +185,9 @@ impl<'w> Search<'w> {
         Ok(read)
     }
 
-    /// A worker's own topic may be a retry or dead-letter topic, whose messages come from other topics. This truncates
-    /// `messages` before the first one whose original topic the consumer may not read. A `QueueRef::Retry` needs no
-    /// check, since it delivers only retries of the worker's topic.
+    /// Truncates `messages` before the first one whose original topic the consumer may not read. This matters if the
+    /// worker's own topic is a retry or dead-letter topic. A `QueueRef::Retry` needs no check, because it delivers only
+    /// retries of the worker's topic.
     fn truncate_to_authorized(
         &self,
         queue_ref: QueueRef,
@@ -227,8 +224,8 @@ impl<'w> Search<'w> {
         Ok(self.with_verdicts(queue_ref, messages, kept))
     }
 
-    /// Pairs messages with verdicts. `kept` has the filter's results, in order, for the messages that need not be
-    /// parked. When those results run out, the next such message and all later ones are left out.
+    /// `kept` has the filter's results, in order, for the messages that need not be parked. The returned list ends
+    /// before the first such message without a result.
     fn with_verdicts(
         &self,
         queue_ref: QueueRef,

@@ -45,8 +45,7 @@ impl Search<'_> {
         Ok(())
     }
 
-    /// The due runs of a queue, each with its first offset. The number of runs is at most the number of messages that
-    /// the request still needs.
+    /// At most `remaining_count` due runs of a queue, each with its first offset.
     fn due_runs(&self, queue_ref: QueueRef, now_ms: i64) -> Vec<(i64, PendingRun)> {
         let own_topic = self.worker.topic_hash;
         let retry_queue_start = queue_ref
@@ -101,10 +100,9 @@ impl Search<'_> {
         if i64::from(run.attempts) >= self.limits.max_attempts.max(1) {
             self.make_dead_letters(queue_ref, &mut messages, run);
         }
-        // A message can be pending without ever having been delivered (`delivered_ms` is 0), because it was parked or
-        // had to wait for its turn in ordered delivery. Only such messages go through the group's filter. Messages that
-        // were delivered before count as kept: a handler may have done half of its work on them, so a newer filter must
-        // not drop them.
+        // A message that was parked or waited for its turn may never have been delivered. Only such messages go through
+        // the group's filter. A handler may have done half of its work on a delivered message, so a newer filter must
+        // not drop it.
         let was_delivered = run.delivered_ms != 0;
         let verdicts = if was_delivered {
             self.with_verdicts(queue_ref, messages, vec![true; count])
@@ -127,8 +125,8 @@ impl Search<'_> {
         Ok(())
     }
 
-    /// Dead-letters the messages that have used up their attempts, and removes them from `messages`. In the shared
-    /// retry topic, it skips the retries of other topics, because another worker may still be renewing them.
+    /// Dead-letters the messages that have used up their attempts, and removes them from `messages`. Skips the retries
+    /// of other topics, because another worker may still be renewing them.
     fn make_dead_letters(
         &mut self,
         queue_ref: QueueRef,
@@ -138,7 +136,7 @@ impl Search<'_> {
         let worker = self.worker;
         let why = format!("it was not acknowledged in {} attempts", run.attempts);
         // A retry may arrive with its `reconsume_times` already at the limit, and must still be delivered once.
-        // `run.attempts` counts on from `reconsume_times`, so it is greater only after such a delivery.
+        // `run.attempts` continues the count of `reconsume_times`, so it is greater only after a delivery.
         let is_exhausted = |message: &mut MessageView| {
             i64::from(run.attempts) > message.reconsume_times().into()
                 && worker.park_target(queue_ref, message).is_none()
@@ -155,8 +153,8 @@ impl Search<'_> {
         }
     }
 
-    /// Plans a step that ends or parks a message, and asks for another search, because messages that were waiting
-    /// behind this one may now be deliverable.
+    /// Plans a step that ends or parks a message. Asks for another search, because the messages behind it may now be
+    /// deliverable.
     fn plan_removal(&mut self, queue_ref: QueueRef, step: Step) {
         self.plan_step(queue_ref, step);
         self.outcome.has_more = true;
