@@ -38,9 +38,9 @@ pub(super) const MAX_COMPARED: usize = 16;
 
 #[derive(Clone, Debug)]
 pub(crate) enum Skip {
-    /// The message is already stored. Its `AppendOutcome` is the position of the first copy.
+    /// The message's `AppendOutcome` is the position of the first copy.
     Duplicate(FirstCopy),
-    /// The message is refused for this reason. Its `AppendOutcome` is only a placeholder error.
+    /// The message's `AppendOutcome` is only a placeholder error.
     Refused(Refusal),
 }
 
@@ -66,7 +66,7 @@ enum Blocked {
     WindowLoading(usize),
     /// Hash matches that must be verified against the log, as (message index, log offset).
     HashMatches(Vec<(usize, i64)>),
-    /// The commit log has no room yet. The ticket is for waiting until it has.
+    /// The commit log has no room yet.
     NoRoom(RoomTicket),
 }
 
@@ -75,7 +75,7 @@ struct Appending<'a, 'm> {
     messages: &'a [AppendMessage<'m>],
     /// Parallel to `messages`. `None` for a message that is not deduplicated.
     candidates: Vec<Option<Candidate<'m>>>,
-    /// The outcomes of the messages that have been processed so far, in order.
+    /// The outcomes of the messages processed so far, in order.
     outcomes: &'a mut Vec<AppendOutcome>,
     skipped: Skipped,
 }
@@ -160,9 +160,8 @@ impl Dedup {
         candidates
     }
 
-    /// Fails if this broker may no longer be the master. An append makes this check itself, but a duplicate is
-    /// acknowledged without an append. A duplicate needs no disk space, so this function uses `check_journal`, which
-    /// also passes on a full disk.
+    /// An append makes this check itself, but a duplicate is acknowledged without an append. `check_journal` also
+    /// passes on a full disk, which is right because a duplicate needs no space.
     pub(super) fn check_is_master(&self) -> Result<(), Refusal> {
         self.log.check_changes_allowed()?;
         let gate = self.store.log_store().gate();
@@ -184,7 +183,6 @@ impl Dedup {
     }
 }
 
-/// Splits a range of message indexes into one range for each send.
 fn send_ranges(
     messages: &[AppendMessage<'_>],
     range: Range<usize>,
@@ -211,8 +209,8 @@ impl Appending<'_, '_> {
             return Ok(());
         }
         self.look_up(&windows, run.clone())?;
-        // Collect the new messages. `joins_previous` ties a batch together, and is recomputed because the batch's first
-        // message may have been skipped.
+        // `joins_previous` ties a batch together. It is recomputed because the batch's first message may have been
+        // skipped.
         let mut new_messages = Vec::with_capacity(run.len());
         for send in send_ranges(self.messages, run.clone()) {
             let indexes = send.filter(|index| self.is_new(*index));
@@ -238,8 +236,8 @@ impl Appending<'_, '_> {
         self.outcomes.len()..self.messages.len()
     }
 
-    /// If this message duplicates an earlier input message that is still unprocessed, returns the index of that
-    /// original. An original that has been stored is found through the window instead.
+    /// The index of the earlier input message that this one duplicates, if that original is still unprocessed. A stored
+    /// original is found through the window instead.
     fn pending_original(&self, index: usize) -> Option<usize> {
         let original = self.candidates[index].as_ref()?.duplicate_of;
         original.filter(|original| *original >= self.outcomes.len())
@@ -249,9 +247,8 @@ impl Appending<'_, '_> {
         !self.skipped.contains_key(&index) && self.pending_original(index).is_none()
     }
 
-    /// The longest prefix of the remaining sends in which no send duplicates another. A send that does is left to a
-    /// later run, because it needs the outcome of its original. Duplicates within one batch succeed or fail together,
-    /// so they do not end the run.
+    /// The longest prefix of the remaining sends in which no send duplicates another. Duplicates within one batch
+    /// succeed or fail together, so they do not end the run.
     fn next_run(&self) -> Range<usize> {
         let rest = self.remaining();
         let repeating = send_ranges(self.messages, rest.clone()).find(|send| {
@@ -262,8 +259,7 @@ impl Appending<'_, '_> {
         rest.start..repeating.map_or(rest.end, |send| send.start)
     }
 
-    /// Looks up the hash of each new message in its window. Succeeds only if no match is left to verify against the
-    /// log.
+    /// Succeeds only if no hash match is left to verify against the log.
     fn look_up(&self, windows: &Windows, run: Range<usize>) -> Result<(), Blocked> {
         let mut searches = Vec::with_capacity(run.len());
         for index in run.filter(|index| self.is_new(*index)) {
@@ -388,8 +384,8 @@ impl Appending<'_, '_> {
         })
     }
 
-    /// Stops deduplicating a message's topic if its `dedup.window` was removed since the send was validated. Returns
-    /// true in that case.
+    /// Stops deduplicating a message's topic, and returns true, if its `dedup.window` was removed since the send was
+    /// validated.
     fn ignore_removed_window(&mut self, index: usize) -> bool {
         let Some(topic) = self.candidates[index]
             .as_ref()

@@ -16,8 +16,8 @@ use super::append::MAX_COMPARED;
 use super::identity::{Identity, as_appended};
 use super::window::Entry;
 
-/// A transaction check stores a copy of the half message, and the producer may commit that copy. Copies are marked by
-/// `prepared_transaction_offset`, so that field is cleared to give a copy the identity of its original.
+/// A transaction check stores a copy of the half message, and the producer may commit that copy.
+/// `prepared_transaction_offset` marks such copies, so it is cleared to give a copy the identity of its original.
 fn identity_of(half: &MessageView) -> Option<Identity<'_>> {
     Identity::from_message(&AppendMessage {
         prepared_transaction_offset: 0,

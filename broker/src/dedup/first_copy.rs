@@ -1,5 +1,5 @@
-//! Confirms that a send is a duplicate: reads the record with the matching hash, and decides whether that record is the
-//! send's first copy. A record counts only if consumers have got it or will get it.
+//! Decides whether a record with a matching hash is a send's first copy. A record counts only if consumers have got it
+//! or will get it.
 
 use minimq_protocol::message::MessageView;
 use minimq_protocol::message_id::OffsetId;
@@ -131,8 +131,8 @@ impl Dedup {
             return Ok(false);
         }
         match self.waiting.is_recalled(record, identity.topic) {
-            // As an exception, refuse the send if the check has failed only because the slaves or the key index lag, so
-            // that the producer retries when they have caught up.
+            // If the check has failed only because the slaves or the key index lag, refuse the send instead, so that
+            // the producer retries when they have caught up.
             Err(refusal) if refusal.kind == Some(RefusalKind::TooFewInSync) => Err(refusal),
             recalled => Ok(recalled.unwrap_or(true)),
         }

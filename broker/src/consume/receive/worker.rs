@@ -1,6 +1,8 @@
-//! The event loop of a worker. It processes requests serially, so that no message is handed out twice. It is spawned on
-//! demand and ends when idle. Acknowledgements that arrive while it is busy are collected, and written as one journal
-//! record. While it only waits for a filter server, it processes them at once.
+//! The event loop of a worker, which is spawned on demand and ends when idle. It processes requests serially, so that
+//! no message is handed out twice.
+//!
+//! Acknowledgements that arrive while it is busy are written as one journal record. While it only waits for a filter
+//! server, it processes them at once.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -39,12 +41,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A round over the waiters pauses after this time, so that the worker can admit new requests and answer those that
 /// have timed out.
 const MAX_ROUND_TIME: Duration = Duration::from_millis(200);
-/// An ordered delivery is answered only once its record is durable. For a proxy's request, that wait ends this long
-/// after the request's deadline, because the proxy gives up one second after it. Direct clients need no such limit,
-/// since they wait longer than the broker waits for the disk and the slaves.
+/// How long after its deadline a proxy's request may wait for an ordered delivery to become durable. The proxy gives up
+/// one second after the deadline. Direct clients need no such limit, because they wait longer than the broker waits for
+/// the disk and the slaves.
 const PROXY_DURABILITY_TIMEOUT: Duration = Duration::from_millis(900);
-/// The scan for timed-out requests visits all waiters, so it runs less often when there are many. Scans are at least
-/// `waiters / WAITERS_PER_MS` milliseconds apart.
+/// The scan for timeouts visits all waiters, so scans are at least `waiters / WAITERS_PER_MS` milliseconds apart.
 const WAITERS_PER_MS: usize = 256;
 
 impl ReceiveService {
@@ -72,7 +73,7 @@ impl ReceiveService {
         );
     }
 
-    /// Queues a request to acknowledge, delay or retry messages. The result arrives before the change is durable.
+    /// The result arrives before the change is durable.
     pub(crate) fn settle(
         self: &Arc<Self>,
         (group, topic): (&str, &str),
@@ -119,9 +120,8 @@ impl GroupWorker {
         self.service.groups.entry(&self.group).unwrap_or_default()
     }
 
-    /// Writes changes of the in-flight state to the journal, and returns the journal's end. Writes nothing and returns
-    /// `None` if a topic was deleted meanwhile, or if `is_still_valid` returns false. That function is called under the
-    /// journal's lock.
+    /// Returns the journal's end after the write. Writes nothing and returns `None` if a topic was deleted meanwhile,
+    /// or if `is_still_valid` returns false. `is_still_valid` is called under the journal's lock.
     pub(super) fn write(
         &self,
         steps: PlannedSteps,
@@ -269,8 +269,7 @@ impl GroupWorker {
         if let Some(id) = &waiter.request.attempt_id {
             self.requeue_if_repeated(id);
         }
-        // A request for 0 messages only sets the group's start positions in the queues. It needs no search, so it waits
-        // neither for a quota nor behind other requests.
+        // A request for 0 messages needs no search, so it waits neither for a quota nor behind other requests.
         if waiter.request.count == 0 {
             let result = self.init_cursors_only(&waiter.request);
             return waiter.answer(result.as_ref().map_err(Refusal::clone));
@@ -279,19 +278,19 @@ impl GroupWorker {
         self.waiters.push_back(waiter);
     }
 
-    /// Runs one round over the waiters. A request that exceeds a quota keeps waiting, and all requests of its account
-    /// are skipped (`throttled`) until the quota allows more.
+    /// A request that exceeds a quota keeps waiting, and all requests of its account are skipped until the quota allows
+    /// more.
     ///
     /// Returns `true` if the round or one of its searches stopped early, so that the next round should not wait for new
     /// messages.
     async fn serve_round(&mut self) -> bool {
-        // The queue ids (`None` = all queues) whose search, complete or not, has yielded no message in this round.
-        // Further requests for them are skipped.
+        // The queue ids (`None` means all queues) whose search has yielded no message in this round, even if it was
+        // incomplete. Further requests for them are skipped.
         let mut empty_queues = BTreeSet::new();
         let mut has_more_to_search = false;
         let deadline = Instant::now() + MAX_ROUND_TIME;
-        // The deadline applies only once a search has found something to do. A round that is cut short is continued at
-        // once, so a worker with many waiters and only empty queues would otherwise never sleep.
+        // The deadline applies only once a search has found something to do. An interrupted round continues at once, so
+        // a worker with many waiters and only empty queues would otherwise never sleep.
         let mut has_worked = false;
         let mut index = 0;
         self.throttled.retain(|(_, until)| *until > Instant::now());
@@ -336,8 +335,7 @@ impl GroupWorker {
             let durability = self.service.log.capture_durability().allow_without_slave();
             let round = Round {
                 deadline,
-                // If an earlier search of this round came up empty, it has already initialized the group's state for
-                // the queues.
+                // An earlier search of this round has already initialized the queues.
                 queues_initialized: !empty_queues.is_empty(),
             };
             let taken = self.take(&waiter.request, grant, round).await;
@@ -419,7 +417,6 @@ impl GroupWorker {
         removed
     }
 
-    /// Refuses the waiting requests of a consumer that has left, and releases its messages for redelivery.
     fn remove_consumer(&mut self, holder_id: u32) {
         for waiter in
             self.remove_waiters(|waiter| Consumer::of(&waiter.request).holder_id() == holder_id)

@@ -72,7 +72,7 @@ impl GroupWorker {
             .with_in_flight_queue((&self.group, topic), id, read)
     }
 
-    /// Calls `visit` with each of this worker's queues that the group consumes by POP.
+    /// Visits the queues that the group consumes by POP.
     pub(super) fn for_each_queue(&self, mut visit: impl FnMut(QueueRef, &InFlightQueue)) {
         let service = &self.service;
         let group = &*self.group;
@@ -105,8 +105,7 @@ impl GroupWorker {
             .with_topic(&self.group, topic, |state| state.version)
     }
 
-    /// The versions of the in-flight state of the topic and the retry topic. They change with every change to a queue
-    /// of this worker.
+    /// These change with every change to a queue of this worker.
     pub(super) fn in_flight_versions(&self) -> [u64; 2] {
         [&self.topic, &self.retry_topic].map(|topic| self.version_of(topic))
     }

@@ -1,4 +1,4 @@
-//! Creates a group's dead letters, and tracks which of them an operator has *handled*, by replaying or discarding them.
+//! Creates a group's dead letters, and tracks which of them are handled.
 //!
 //! The handled dead letters are stored as ranges of queue offsets. The ranges reuse the consumer offset table, which
 //! maps (group, topic, queue id) to an offset: under the reserved `HANDLED_GROUP`, a range's start is stored as the
@@ -24,9 +24,9 @@ use crate::state::{Change, HANDLED_GROUP, QueueOffsets, Ranges, offset_changes};
 use super::Retries;
 use super::send_back::{Attempts, SendBack};
 
-/// The key of the *anchor*: the commit log offset of the last handled dead letter. The anchor is stored beside the
-/// ranges. A queue whose messages have all expired may restart at offset 0, and the old ranges would then hide its new
-/// dead letters. The anchor no longer matches in that case, which shows that the ranges are *stale*.
+/// The key of the *anchor*, the log offset of the last handled letter. A queue whose messages have all expired may
+/// restart at offset 0, and the old ranges would then hide its new letters. The anchor then no longer matches, which
+/// shows that the ranges are *stale*.
 const ANCHOR_KEY: i32 = i32::MAX;
 
 /// A view of one group's dead-letter queue. A request reads only the handled ranges near its offsets, so that a bulk
@@ -59,14 +59,12 @@ impl<'b> DeadLetterQueue<'b> {
             .with_queues(HANDLED_GROUP, &topic, |stored| {
                 last_handled(stored).zip(stored.get(&ANCHOR_KEY).copied())
             });
-        // Trust the stored ranges only if the last handled dead letter is still at the anchor's log offset.
         let last_range = match stored.flatten() {
             Some((last, anchor)) if !last.is_empty() => {
                 let is_same_letter = match log_offset(&retries.store, &topic, 0, last.end - 1)? {
                     Some(at) => at == anchor,
-                    // The letter cannot be found, so there is nothing to compare. Trust the ranges if its offset is
-                    // still within the queue: the letter may just have been damaged, and left out when the queue was
-                    // archived.
+                    // The letter cannot be found, but it may just have been damaged, and left out when the queue was
+                    // archived. So trust the ranges if its offset is still within the queue.
                     None => readable.contains(&(last.end - 1)),
                 };
                 is_same_letter.then_some(last)
@@ -108,8 +106,7 @@ impl<'b> DeadLetterQueue<'b> {
         Ranges::from_iter(self.handled_near(among.clone())).gaps(among)
     }
 
-    /// Records these unhandled dead letters as handled. Returns the log offset that must become durable for the change
-    /// to last.
+    /// `new` must be unhandled letters. Returns the log offset up to which the change must become durable.
     ///
     /// Usually only the new ranges and the anchor are written. A new range is joined to a stored one that ends where it
     /// starts, but not to one that follows it: adding `5..7` to `0..5, 7..8, 9..10` gives
@@ -124,7 +121,7 @@ impl<'b> DeadLetterQueue<'b> {
         let end = new
             .end()
             .max(self.last_range.as_ref().map_or(0, |last| last.end));
-        // -1 matches no log offset. It is stored if the last handled letter cannot be found.
+        // -1 matches no log offset.
         let anchor = log_offset(&retries.store, &self.topic, 0, end - 1)?.unwrap_or(-1);
         // Compact if no stored range is valid, or if one has expired. Also compact if a new range fills the gap before
         // the last stored range. A bulk operation fills that gap last, so its touching ranges are merged only once.
@@ -183,8 +180,8 @@ pub(super) fn is_unhandled(retries: &Retries, group: &str, offset: i64) -> Resul
     let last = retries
         .offsets
         .with_queues(HANDLED_GROUP, &topic, last_handled);
-    // The offset is beyond all stored ranges, so it does not matter whether they are stale. That saves checking the
-    // anchor, which may need a slow read from the archive while the caller holds the journal's lock.
+    // An offset beyond all stored ranges is unhandled, whether or not they are stale. This saves checking the anchor,
+    // which may need a slow read from the archive while the caller holds the journal's lock.
     if last.flatten().is_none_or(|last| last.end <= offset) {
         return Ok(true);
     }
@@ -197,8 +194,8 @@ pub(super) fn is_unhandled(retries: &Retries, group: &str, offset: i64) -> Resul
 type MessagePosition<'p> = (&'p str, i32, i64);
 
 impl Retries {
-    /// Makes a message a dead letter of a group. A caller that then writes a journal record need only wait for that
-    /// record to be durable, since it follows the letter in the same log.
+    /// A caller that then writes a journal record need only wait for that record to be durable, because it follows the
+    /// letter in the log.
     pub(crate) fn dead_letter(
         &self,
         group: &str,
@@ -243,8 +240,7 @@ impl Retries {
         })
     }
 
-    /// Refuses a group without retry queues. For such a group, [`Retries::send_back`] would drop the message and report
-    /// success.
+    /// For a group without retry queues, [`Retries::send_back`] would drop the message and report success.
     fn refuse_without_retry_queues(&self, group: &str) -> Result<(), Refusal> {
         let settings = self.groups.get(group);
         if settings.is_some_and(|settings| settings.retry_queue_nums <= 0) {
@@ -256,7 +252,7 @@ impl Retries {
         Ok(())
     }
 
-    /// The queue offsets of a group's letters that are not handled.
+    /// Returns ranges of queue offsets.
     pub(crate) fn unhandled_letters(&self, group: &str) -> Result<Vec<Range<i64>>, Refusal> {
         let _guard = self.dead_letter_lock.lock();
         Ok(DeadLetterQueue::open(self, group)?.unhandled(&(0..i64::MAX)))
@@ -266,15 +262,14 @@ impl Retries {
         is_unhandled(self, group, offset)
     }
 
-    /// Refuses a replay if the group's connected consumers do not read its retry topic. That is so for broadcast and
-    /// pull consumers.
+    /// Refuses a replay if the group's connected members do not read its retry topic. Broadcast and pull consumers do
+    /// not.
     fn check_members_read_retries(&self, group: &str) -> Result<(), Refusal> {
         let Some(running) = self.clients.group(group) else {
             return Ok(());
         };
         // POP consumers do get retries. The simple consumers of the gRPC SDKs use POP although they register as pull
-        // consumers. They come through a proxy, so they are recognised by an address that differs from the connection's
-        // peer.
+        // consumers. They come through a proxy, so their address differs from the connection's peer.
         let uses_pop = || {
             let mut members = running.members.iter();
             members.any(|member| member.address != member.connection.peer())
@@ -341,8 +336,8 @@ impl Retries {
         Ok((durability.for_change_ending_at(end), count))
     }
 
-    /// Replays the letters at `offsets` (`count` in all), and marks them as handled in the journal. Returns the log
-    /// offset at which that record ends.
+    /// `count` is the number of letters in `offsets`. Returns the log offset at which the record that marks them as
+    /// handled ends.
     fn replay_and_mark(
         &self,
         group: &str,

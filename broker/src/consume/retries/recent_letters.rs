@@ -35,7 +35,7 @@ const MAX_CACHED_LETTERS: usize = 1024;
 /// The most bytes that are read to rebuild a group's cache after a start or a failover.
 const MAX_REBUILD_BYTES: usize = 32 << 20;
 
-/// The latest letters of each dead-letter topic. Entries are only hints: a match is verified against the commit log.
+/// The latest letters of each dead-letter topic. Entries are only hints, so a match is verified against the commit log.
 #[derive(Default)]
 pub(crate) struct RecentLetters(Mutex<HashMap<String, LetterCache>, { rank::RECENT_DEAD_LETTERS }>);
 
@@ -69,7 +69,6 @@ const SET_ON_FAILURE: [&str; 12] = [
     property::CLUSTER,
 ];
 
-/// The hash of the unique id that the producer gave a message.
 fn id_hash(properties: Properties<'_>) -> u64 {
     let mut hasher = DefaultHasher::new();
     properties.get(property::UNIQ_KEY).hash(&mut hasher);
@@ -131,8 +130,8 @@ impl LetterCache {
         if end < self.next_queue_offset {
             *self = Self::default();
         }
-        // Read the dispatcher's position first, and the queue's offsets second. Each letter is then either among those
-        // offsets, or in the log after that position.
+        // Read the dispatcher's position before the queue's offsets. Each letter is then either among those offsets, or
+        // in the log after that position.
         let dispatched = store.dispatcher().position().get();
         // Read only letters on the local disk, so that storing a new letter never waits for the remote archive.
         let local = TieredQueue::of(store, topic, 0).local();
@@ -202,9 +201,9 @@ impl Retries {
         Ok(end)
     }
 
-    /// When a consumer's send-back request seems to have failed, the consumer sends a copy of the message to the retry
-    /// topic instead. The request may have succeeded, though. Call this for such a copy that is about to become a dead
-    /// letter.
+    /// Call this for a consumer's own copy of a message, if the copy is about to become a dead letter. A consumer sends
+    /// such a copy to the retry topic when its send-back request seems to have failed, but that request may have
+    /// succeeded.
     ///
     /// Returns the existing letter of that message, if there is one. Otherwise counts a new dead letter in the stats,
     /// and the caller stores it. May block on the disk.
@@ -235,7 +234,6 @@ impl Retries {
         Ok(None)
     }
 
-    /// The cache of a dead-letter topic, brought up to date. Before adding a new cache, drops those of deleted topics.
     fn updated_cache<'a>(
         &self,
         caches: &'a mut HashMap<String, LetterCache>,
@@ -249,7 +247,7 @@ impl Retries {
         Ok(recent)
     }
 
-    /// The letter that an entry stands for, if the log still has it.
+    /// `None` if the log no longer has the letter.
     fn read_letter(&self, cached: &Entry, topic: &str) -> Result<Option<MessageView>, Refusal> {
         let bytes = read_bytes(&self.store, cached.log_range.clone())?;
         let record =

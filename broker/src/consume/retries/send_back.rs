@@ -43,7 +43,7 @@ pub(crate) struct SendBack<'s> {
     pub(crate) attempts: Attempts,
 }
 
-/// Who requests the copy and why, which determines the copy's count of failed attempts.
+/// Who requests the copy and why. This determines the copy's count of failed attempts.
 #[derive(Clone, Copy)]
 pub(crate) enum Attempts {
     /// An operator replays a dead letter, which gets all attempts again.
@@ -116,8 +116,8 @@ impl Retries {
             return Ok(PendingChange::NONE);
         }
         let message = self.original_message(request)?;
-        // A required slave is missing, so the wait for the copy to become durable would fail. After any error, clients
-        // send the message to the retry topic themselves. So refuse before storing the copy, to avoid a duplicate.
+        // Without the required slave, the wait for durability would fail. After any error, clients send the message to
+        // the retry topic themselves. So refuse before storing the copy, to avoid a duplicate.
         if durability.lacks_slave(&self.log) {
             return Err(Refusal::unavailable(
                 RefusalKind::TooFewInSync,
@@ -196,7 +196,7 @@ impl Retries {
         })
     }
 
-    /// Appends the copy, and returns its end offset in the commit log.
+    /// Returns the copy's end offset in the commit log.
     fn store_copy(
         &self,
         copy: &Redelivery<'_>,
@@ -365,9 +365,9 @@ impl Redelivery<'_> {
         }
         match (self.request.attempts, old.get(FILTER_FAILED_AT)) {
             (Attempts::FilterFailed, _) => added.push((FILTER_FAILED_AT, &attempts)),
-            // A replayed message is filtered again only if no handler has seen it, which shows in `FILTER_FAILED_AT`
-            // being equal to its count of attempts. A replay resets that count. So the property gets the new count if
-            // the two were equal, and otherwise -1, which equals no count.
+            // A replayed message is filtered again only if no handler has seen it, that is, if `FILTER_FAILED_AT`
+            // equals its count of attempts. A replay resets that count. So the property gets the new count if the two
+            // were equal, and otherwise -1, which equals no count.
             (Attempts::Fresh, Some(failed_at)) => {
                 let is_unseen = failed_at.parse() == Ok(self.message.reconsume_times());
                 added.push((FILTER_FAILED_AT, if is_unseen { &attempts } else { "-1" }));
