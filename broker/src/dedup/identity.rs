@@ -1,6 +1,6 @@
-//! Defines when deduplication treats two messages as the same. They must have the same topic and the same `DEDUP_ID`, a
-//! property that the application sets. Without a `DEDUP_ID`, they need the same content and the same `UNIQ_KEY`, the id
-//! that the client library generates. An incoming message and its stored record have the same `Identity`.
+//! Two messages are the same for deduplication if they have the same topic and the same `DEDUP_ID`, which the
+//! application sets. Without a `DEDUP_ID`, they need the same content and the same `UNIQ_KEY`, which the client library
+//! generates. An incoming message and its stored record have the same `Identity`.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, Hasher, RandomState};
@@ -37,7 +37,7 @@ const TRANSPORT_PROPERTIES: [&str; 8] = [
 /// The property in which the proxy stores the time of a gRPC client's send attempt.
 const SDK_BORN_TIMESTAMP: &str = "BORN_TIMESTAMP";
 
-/// Whether deduplication is possible when a consumer resends a message that it has received.
+/// Whether a message that a consumer has received and sends again can be deduplicated.
 ///
 /// A consumer may resend the same message twice on purpose, to postpone it twice. Only a `DEDUP_ID`, or the
 /// `CONSUME_START_TIME` of each delivery, distinguishes such a second resend from a retried request.
@@ -45,7 +45,7 @@ pub(crate) fn can_deduplicate_resent(sent: Properties<'_>) -> bool {
     sent.get(DEDUP_ID).is_some() || sent.get(property::CONSUME_START_TIME).is_some()
 }
 
-/// Whether this is a committed transactional message: the copy that the commit has stored in the real topic.
+/// Whether this is the copy of a half message that a commit has stored in the real topic.
 pub(super) fn is_commit(message: &AppendMessage<'_>) -> bool {
     message.prepared_transaction_offset > 0 && transaction(message.sys_flag) == TRANSACTION_COMMIT
 }
@@ -65,8 +65,8 @@ pub(crate) fn needs_batch_index(shared: Properties<'_>, body: &[u8]) -> bool {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Identity<'m> {
     pub(super) topic: &'m str,
-    /// True for a half message and for its committed copy. Such a message must not count as a duplicate of a plain one,
-    /// or its sender would be answered with the plain message's offsets, and could not end the transaction with them.
+    /// True for a half message and for its committed copy. Such a message must not count as a duplicate of a plain one.
+    /// Otherwise its sender would get the plain message's offsets, and could not end the transaction with them.
     pub(super) is_transactional: bool,
     id: &'m [u8],
     batch_index: &'m [u8],
@@ -169,7 +169,6 @@ impl<'m> Identity<'m> {
     }
 }
 
-/// Reconstructs the `AppendMessage` from which a stored record was written.
 pub(super) fn as_appended<B: AsRef<[u8]>>(record: &MessageView<B>) -> AppendMessage<'_> {
     AppendMessage {
         prepared_transaction_offset: record.prepared_transaction_offset(),

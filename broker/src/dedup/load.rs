@@ -1,5 +1,4 @@
-//! Loads new deduplication windows from the consume queues, newest message first and a chunk at a time. After a read
-//! error, a window is marked as incomplete (`record_gap`), and may miss duplicates.
+//! Loads new deduplication windows from the consume queues, newest message first and a chunk at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,8 +9,7 @@ use super::Dedup;
 use super::identity::{Identity, WAITING_TOPICS, as_appended};
 use super::newest_first::NewestFirst;
 
-/// A backward scan in progress: of one topic's queues, or of the system queues that hold the waiting messages of all
-/// topics.
+/// A backward scan of one topic's queues, or of the system queues that hold the waiting messages of all topics.
 pub(super) struct WindowLoad {
     queues: NewestFirst,
     /// The topics that still need this scan, each with the start time of its window.
@@ -31,8 +29,8 @@ impl Dedup {
             .filter_map(|topic| Some((topic.clone(), now_ms - windows.get(topic)?.length_ms)))
             .collect();
         drop(windows);
-        // The records after the dispatcher's position are in no consume queue yet, so scan them directly in the log.
-        // The slaves have not confirmed some of them, and producers are especially likely to send those again.
+        // Records that are not dispatched yet must be read from the log. Some of them are unconfirmed, and producers
+        // are especially likely to send those again.
         let end_offset = self.store.dispatcher().position().get().min(indexed_end);
         let scanned = self.scan(end_offset..indexed_end, |identity, record| {
             if topics.contains(identity.topic) {
@@ -58,7 +56,6 @@ impl Dedup {
                 Err(error) => self.record_gap(window_starts_ms.keys(), &error),
             }
         };
-        // Each topic gets its own scan, and all topics share one scan of the waiting messages.
         for (topic, start_ms) in &window_starts_ms {
             start_load(&[topic], [(topic.clone(), *start_ms)].into());
         }
@@ -138,8 +135,8 @@ impl WindowLoad {
                     self.window_starts_ms.remove(identity.topic);
                 }
             } else if let Some(window) = windows.get_mut(identity.topic) {
-                // The record is older than the window, and is not indexed. Mark the window as incomplete up to the
-                // record's time, so that it does not claim to cover the record if `dedup.window` is raised later.
+                // The record is too old to be indexed. Mark the window as incomplete, so that it does not claim to
+                // cover the record if `dedup.window` is raised later.
                 window.mark_incomplete_until(record.store_timestamp());
             }
         }

@@ -1,9 +1,9 @@
 //! Deduplicates sends on topics with the attribute `dedup.window`.
 //!
-//! The commit log is the source of truth. After a message is appended, its log offset and the hash of its `Identity`
-//! are added to its topic's window. A later send with that hash is a duplicate only if the record at that offset has
-//! the same `Identity`. That record is the send's *first copy*, and the answer waits until it is durable. The windows
-//! are never persisted, and a lost entry can cause a duplicate but never a lost message.
+//! The commit log is the source of truth. A topic's window holds the log offset of each message and the hash of its
+//! `Identity`. A later send with that hash is a duplicate only if the record at that offset has the same `Identity`.
+//! That record is the send's *first copy*, and the answer waits until it is durable. The windows are never persisted. A
+//! lost entry can cause a duplicate, but never a lost message.
 
 mod append;
 mod commits;

@@ -1,5 +1,5 @@
-//! A k-way merge that reads the records of several consume queues, newest first. It loads a topic's window without
-//! scanning the whole commit log. Reading backwards lets the caller stop when the window is full.
+//! A k-way merge that reads the records of several consume queues, so that loading a window need not scan the whole
+//! commit log. It reads the newest first, so that the caller can stop when the window is full.
 
 use std::collections::BinaryHeap;
 use std::sync::Arc;

@@ -30,7 +30,7 @@ use super::window::Entry;
 use super::{Dedup, window_ms};
 
 const TICK: Duration = Duration::from_millis(250);
-/// Sends wait for a window only this long after its load has started. This is below the 3 s timeout of RocketMQ's
+/// How long sends wait for a window, counted from the start of its load. This is below the 3 s timeout of RocketMQ's
 /// producers, so they have time to try another broker.
 const MAX_LOAD_WAIT: Duration = Duration::from_secs(2);
 
@@ -57,7 +57,7 @@ impl Dedup {
             && self.complete_window(&self.windows.lock(), topic).is_none()
     }
 
-    /// Returns when a topic's window is loaded, or a send has waited long enough for that.
+    /// Waits until the topic's window is loaded, or `MAX_LOAD_WAIT` has passed.
     pub(crate) async fn wait_for_window(&self, topic: &str) {
         let started = self.rebuild.loading.lock().get(topic).copied();
         let deadline = started.unwrap_or_else(Instant::now) + MAX_LOAD_WAIT;
@@ -69,7 +69,6 @@ impl Dedup {
         }
     }
 
-    /// Runs until the broker stops.
     pub(crate) async fn maintain_windows(self: Arc<Self>, stopping: CancellationToken) {
         let mut known_version = None;
         let mut loads = Vec::new();
@@ -96,8 +95,8 @@ impl Dedup {
         }
     }
 
-    /// One round of maintenance. Each load reads only one chunk, so a small window does not wait for a large one.
-    /// Returns the unfinished loads.
+    /// Returns the unfinished loads. Each load reads only one chunk per round, so that a small window does not wait for
+    /// a large one.
     fn run_round(&self, have_topics_changed: bool, mut loads: Vec<WindowLoad>) -> Vec<WindowLoad> {
         if have_topics_changed {
             let topics = &self.log.tables().topics;
@@ -131,7 +130,6 @@ impl Dedup {
             loads.extend(self.start_loads(&new_topics));
         }
         loads.retain_mut(|load| load.advance(self));
-        // A topic is finished when no remaining load includes it.
         let mut finished = self.rebuild.loading_topics();
         for topic in loads.iter().flat_map(WindowLoad::topics) {
             finished.remove(topic);
@@ -147,8 +145,8 @@ impl Dedup {
     /// loaded.
     fn follow_log(&self, new_topics: &BTreeSet<String>) {
         let end = self.log.end();
-        // A master that must first restore the end of its log from its slaves receives those records by replication,
-        // not through sends. It is therefore treated like a slave.
+        // A master that is restoring the end of its log gets those records by replication, not through sends, so treat
+        // it like a slave.
         let is_master = self.check_is_master().is_ok() && !self.log.must_restore();
         let windows = self.windows.lock();
         let from = windows.indexed_below;
@@ -160,8 +158,8 @@ impl Dedup {
             let scanned = self.scan(from..end, |identity, record| {
                 let log_offset = record.physical_offset();
                 let mut windows = self.windows.lock();
-                // Index only records from `indexed_below` on. This broker may have become master during the scan. The
-                // send path has then indexed some records itself, and advanced that offset past them.
+                // If this broker has become master during the scan, the send path has indexed some records itself and
+                // advanced `indexed_below` past them. Skip those records.
                 if log_offset >= windows.indexed_below
                     && windows.get(identity.topic).is_some()
                     && !new_topics.contains(identity.topic)

@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 
-/// The bytes of one *slot*, the unit of a window's capacity. A slot is one entry and one bucket.
+/// A window's capacity is counted in *slots*, each of one entry and one bucket.
 pub(super) const SLOT_BYTES: usize = size_of::<Entry>() + size_of::<u32>();
 
 #[derive(Clone, Copy, Debug)]
@@ -15,7 +15,6 @@ pub(super) struct Entry {
     log_offset: i64,
     /// The record's store time, rounded up to seconds.
     stored_s: u32,
-    /// The sequence number of the previous entry in the same bucket.
     previous: u32,
 }
 
@@ -90,7 +89,7 @@ impl Window {
         Some(sequence.wrapping_sub(self.first_sequence) as usize).filter(|index| *index < below)
     }
 
-    /// Loads an entry into the processor's cache: the one that is `depth` links down the chain for `hash`.
+    /// Loads the entry that is `depth` links down the chain for `hash` into the CPU cache.
     pub(super) fn prefetch_entry(&self, hash: u64, depth: usize) {
         let mut index = self.head(hash);
         for _ in 0..depth {
@@ -110,7 +109,6 @@ impl Window {
         .map(|entry| entry.log_offset)
     }
 
-    /// Adds the newest entry. A full window evicts its oldest entry first.
     pub(super) fn push_newest(&mut self, entry: Entry) {
         if self.capacity() == 0 {
             return self.mark_incomplete_until(entry.stored_ms());
@@ -167,7 +165,7 @@ impl Window {
         }
     }
 
-    /// Sets the capacity, keeps the newest entries that fit, and rebuilds the hash table.
+    /// Keeps the newest entries that fit, and rebuilds the hash table.
     pub(super) fn resize(&mut self, capacity: usize) {
         while self.len() > capacity {
             self.evict_oldest();

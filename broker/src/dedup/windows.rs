@@ -41,7 +41,7 @@ impl Windows {
         self.slots * SLOT_BYTES
     }
 
-    /// Creates, updates and removes windows, so that exactly these topics have one, of the given length.
+    /// Creates, updates and removes windows, so that exactly these topics have one.
     pub(super) fn set_topics(&mut self, lengths_ms: BTreeMap<String, i64>) {
         let is_obsolete = |topic: &str, _: &Window| !lengths_ms.contains_key(topic);
         for topic in self.topics_where(is_obsolete) {
@@ -82,8 +82,8 @@ impl Windows {
             .is_some_and(|window| window.push_oldest(entry))
     }
 
-    /// Returns the topic's window, after doubling its capacity if it is full. It stays full if the memory limit is
-    /// reached and no other window is more than twice as large.
+    /// Returns the topic's window, after doubling its capacity if it is full. At the memory limit, it grows only if
+    /// another window is more than twice as large.
     fn grown_if_full(&mut self, topic: &str) -> Option<&mut Window> {
         let window = self.get(topic)?;
         if window.is_full() {

@@ -1,9 +1,9 @@
-//! Protects confirmed records. A slave normally truncates its log to match its master's. But it may drop confirmed
-//! records only if an operator has accepted the loss, or if replication is asynchronous and so promises nothing.
+//! Protects confirmed records. A slave normally truncates its log to match its master's. It may drop confirmed records
+//! only if an operator has accepted the loss, or if replication is asynchronous.
 //!
 //! A master can lack confirmed records after a rollback of its disk or of the name servers' Raft log. Its slaves then
-//! keep their logs and notify it. The master marks its log as incomplete and restarts. The name servers then elect
-//! another broker. In a set without elections, the master copies the records back instead. If the master has meanwhile
+//! keep their logs and notify the master, which marks its log as incomplete and restarts. The name servers then elect
+//! another broker or, in a set without elections, the master copies the records back. If the master has meanwhile
 //! confirmed different records at the same offsets, the slaves wait for an operator.
 
 use std::net::SocketAddr;
@@ -34,9 +34,8 @@ struct SlaveState {
     /// The newest epoch of the slave's log. `None` if the slave has never copied a master, or has lost its epochs.
     epoch: Option<i64>,
     uses_elections: bool,
-    /// Whether a `SYNC_MASTER` that loses unflushed records in a power cut may continue without getting them back from
-    /// a slave. It would then lose acknowledged messages. The slave judges this from its own configuration, assuming
-    /// that the master's is the same.
+    /// Whether a `SYNC_MASTER` may continue after a power cut without getting its unflushed records back from a slave,
+    /// and so lose acknowledged messages. The slave assumes that the master is configured like itself.
     master_may_continue_alone: bool,
 }
 
@@ -47,9 +46,9 @@ impl TruncationPolicy {
             .is_some_and(|slave_epoch| generation(master_epoch) > generation(slave_epoch));
         let guarantees_replication =
             slave.uses_elections || master_role == Some(BrokerRole::SyncMaster);
-        // The policy matters only if the logs have diverged. The master's epoch is then normally higher than the
-        // slave's. If not, the master has lost records that it wrote itself. It may have confirmed some of them without
-        // the slave knowing it yet, so the slave's whole log is protected.
+        // When the logs have diverged, the master's epoch is normally higher than the slave's. Otherwise the master has
+        // lost records that it wrote itself. It may have confirmed some of them before the slave learned of that, so
+        // the slave's whole log is protected.
         let reuses_epoch = slave
             .epoch
             .is_some_and(|slave_epoch| slave_epoch >= master_epoch);
@@ -81,8 +80,6 @@ impl TruncationPolicy {
         offset < self.protected_end
     }
 
-    /// How the records from `offset` on are quarantined. If they may have been acknowledged, they are `Stranded`, which
-    /// raises a health alarm.
     pub(super) fn quarantine_kind(self, offset: i64) -> QuarantineKind {
         if offset < self.acknowledged_end {
             QuarantineKind::Stranded
@@ -109,14 +106,12 @@ impl Replication {
         TruncationPolicy::new(slave, master.journaling_role, master_epoch)
     }
 
-    /// Called on a master when the slave at `peer` says that the master's log lacks confirmed records from offset `at`
-    /// on. Restarts the master to recover them, unless it has confirmed other records at those offsets. Blocks on disk
-    /// I/O.
+    /// Handles a slave's notice that this master lacks confirmed records from offset `at` on. Restarts the master to
+    /// recover them, unless it has confirmed other records at those offsets. Blocks on disk I/O.
     pub(super) fn handle_missing_confirmed_records(&self, peer: SocketAddr, at: i64) {
         let Ok(_one_at_a_time) = self.restore_offers.restoring.try_lock() else {
             return;
         };
-        // Ignore the slave if a restart is in progress, or if the offset is invalid.
         if self.start_again.is_cancelled() || at > self.log.end() {
             return;
         }
@@ -155,9 +150,9 @@ impl Replication {
         visible_end.max(internal::confirmed(&self.store)) > offset
     }
 
-    /// Marks the log as incomplete, and schedules its truncation at `at`. An election or a restore then looks for the
-    /// best log, and compares last epochs first. Without the truncation, this master's unconfirmed records would make
-    /// its log seem newer than the slave's complete log.
+    /// Marks the log as incomplete, and schedules its truncation at `at`. An election or a restore ranks logs by their
+    /// last epoch first. Without the truncation, this master's unconfirmed records would make its log seem newer than
+    /// the slave's complete log.
     fn mark_log_as_lost_from(&self, at: i64) -> Result<(), CopyError> {
         let log_store = self.store.log_store();
         log_store.update_epochs(|epoch_state| epoch_state.intact = false)?;

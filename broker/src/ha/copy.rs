@@ -2,9 +2,8 @@
 //!
 //! A session has two phases:
 //!
-//! 1. Verification. The bytes that the slave requests may overlap its own log, and are then compared with it. When the
-//!    comparison has reached the slave's log end, the slave adopts the master's epochs and ACL users. The users
-//!    arrive on the same connection.
+//! 1. Verification. The slave compares the received bytes with its own log, as far as they overlap. It then adopts the
+//!    master's epochs and ACL users, which arrive on the same connection.
 //! 2. Copying. New bytes are buffered until they form whole records, and are then appended and acknowledged. With
 //!    `SYNC_FLUSH` only the fsynced part is acknowledged, and copying goes on while an fsync runs.
 //!
@@ -40,13 +39,12 @@ use super::users::{ReceiveError, UserReceiver};
 use super::{CHUNK_LEN, RENEWALS_PER_LEASE, Replication, blocking, read_log_or_zeros};
 
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum number of bytes that a slave copies ahead of its fsync. Without this limit, the durable log of a slave with
-/// a slow disk would fall ever further behind, and be of no use when another broker fails.
+/// How far a slave copies ahead of its fsync. Without this limit, the durable log of a slave with a slow disk would
+/// fall ever further behind, and be of no use when another broker fails.
 const MAX_UNSYNCED_BYTES: i64 = 32 << 20;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Why a slave stopped copying. In the error texts, "it" is the master, whose address precedes them when they are
-/// logged.
+/// In the messages, "it" is the master, whose address precedes them when they are logged.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CopyError {
     #[error("the address of the master is this broker's own")]
@@ -106,8 +104,8 @@ impl CopyError {
 enum Protocol {
     /// A RocketMQ 4.9.8 master sends blocks.
     Blocks(BlockDecoder),
-    /// A mini-MQ master sends frames. `confirmed` is the offset up to which consumers may read the log, or `i64::MAX`
-    /// for no limit. `time` is the master's timestamp in the last data frame, which acknowledgements echo.
+    /// A mini-MQ master sends frames. `confirmed` is its confirmed offset, or `i64::MAX` for no limit. `time` is its
+    /// timestamp in the last data frame, which acknowledgements echo.
     Frames { confirmed: i64, time: i64 },
 }
 
@@ -212,7 +210,6 @@ pub(super) struct CopySession<'b> {
     /// Received bytes after the end of the slave's log that do not form a whole record yet.
     unappended: BytesMut,
     last_received: Instant,
-    /// Whether an acknowledgement has been sent since bytes last arrived.
     acked_since_last_read: bool,
     /// Heartbeats since the master last sent a part of its log.
     consecutive_heartbeats: usize,
@@ -276,7 +273,6 @@ impl<'b> CopySession<'b> {
         self.is_log_verified
     }
 
-    /// Copies the log until the connection fails or ends.
     pub(super) async fn run(&mut self, mut stream: LogStream) -> Result<Infallible, CopyError> {
         let mut received = BytesMut::new();
         let from = self.start.from;
@@ -295,13 +291,13 @@ impl<'b> CopySession<'b> {
                     Err(error) => break Err(error),
                 }
             };
-            // A recent master sends its ACL users before any log data. From an older one, the slave has to fetch them
-            // with a request. Keep reading until users or log data arrive, which shows the kind of master.
+            // A recent master sends its ACL users before any log data, whereas an older one sends them only on request.
+            // Keep reading until users or log data arrive and show which kind of master this is.
             if self.users.is_undecided() {
                 decoded?;
                 continue;
             }
-            // Only once the logs match may the master's ACL users replace this slave's.
+            // The master's ACL users may replace this slave's only once the logs match.
             let logs_match = self.next_offset >= self.start.local.end;
             if logs_match {
                 self.users.store().await?;
@@ -331,9 +327,8 @@ impl<'b> CopySession<'b> {
             // Bound the wait for the fsync, so that a slow disk does not delay the renewal of the lease.
             let renewal_interval = self.lease / RENEWALS_PER_LEASE;
             let end = self.durable_end(renewal_interval).await;
-            // A mini-MQ master needs an answer even without progress, for example to a heartbeat, because the answer
-            // renews its lease. While an fsync is pending, answer only if the lease is due for renewal, since an
-            // acknowledgement follows that fsync anyway.
+            // A mini-MQ master needs an acknowledgement even without progress, to renew its lease. A pending fsync will
+            // be followed by an acknowledgement anyway, so send one before it only if the lease is due for renewal.
             //
             // Acknowledge nothing here before the log is verified, since the logs may have diverged.
             let master_expects_ack = matches!(self.protocol, Protocol::Frames { .. })
@@ -354,9 +349,8 @@ impl<'b> CopySession<'b> {
         }
     }
 
-    /// The log offset that may be acknowledged now: the end of the log or, with `SYNC_FLUSH`, the end of its synced
-    /// part. Sets `pending_fsync` if more is to be synced. If more than `MAX_UNSYNCED_BYTES` are unsynced, first waits
-    /// up to `timeout` for the fsync.
+    /// The offset that may be acknowledged now: the end of the log or, with `SYNC_FLUSH`, of its synced part. Sets
+    /// `pending_fsync` if more is to be synced. Waits up to `timeout` if more than `MAX_UNSYNCED_BYTES` are unsynced.
     async fn durable_end(&mut self, timeout: Duration) -> i64 {
         let store = &self.replication.store;
         let end = store.log().max_offset();
@@ -433,9 +427,9 @@ impl<'b> CopySession<'b> {
     }
 
     async fn acknowledge(&mut self, stream: &mut LogStream, end: i64) -> Result<(), CopyError> {
-        // Extend this slave's promise (the lease) only on the first acknowledgement after something was received. The
-        // master counts the lease from the frame being acknowledged, so a repeated acknowledgement gives it no more
-        // time. A longer promise would only delay the failover from a silent master.
+        // Extend the lease only on the first acknowledgement after a read. The master counts the lease from the frame
+        // being acknowledged, so a repeated acknowledgement gives it no more time. Extending the lease again would only
+        // delay the failover from a silent master.
         if !std::mem::replace(&mut self.acked_since_last_read, true) {
             self.replication.role.grant_lease(self.lease);
         }
@@ -449,7 +443,7 @@ impl<'b> CopySession<'b> {
         Ok(())
     }
 
-    /// Saves the epochs of the master's log as the slave's own, before the slave appends more of that log.
+    /// Must run before the slave appends more of the master's log.
     async fn adopt_epochs(&mut self) -> Result<(), CopyError> {
         let store = self.replication.store.clone();
         let (newest, epochs) = std::mem::take(&mut self.epochs);
@@ -509,7 +503,7 @@ impl<'b> CopySession<'b> {
     }
 
     /// Records whether this slave lags behind its master. No frame carries the master's current log end, so the slave
-    /// assumes a lag if it sees both of these signs. Neither is enough alone:
+    /// infers a lag from two signs, neither of which is enough alone:
     /// - The chunk has the maximum size, or ends a file. But the log may happen to end just there.
     /// - The confirmed offset lies beyond the chunk. But that is always so if the master sets no limit (`i64::MAX`).
     fn record_backlog(&self, at: i64, len: i64) {
@@ -554,8 +548,6 @@ impl<'b> CopySession<'b> {
                     appended => return appended,
                 },
             };
-            // Append the intact records before the fault. If the buffer starts with the fault, find out how far the
-            // damage extends.
             match internal::intact_len(&self.unappended, at.get(), log.file_size()) {
                 0 => self.damaged_range = Some(self.damaged_range_at(at.get(), fault).await?),
                 intact_len => {
@@ -568,7 +560,7 @@ impl<'b> CopySession<'b> {
     }
 
     /// Whether more bytes may still complete the partial record. A damaged size field can announce bytes that never
-    /// come; two heartbeats in a row show that the master has nothing more to send.
+    /// come. Two heartbeats in a row show that the master has nothing more to send.
     fn may_complete_record(&self) -> bool {
         self.unappended.len() <= LONGEST_RECORD && self.consecutive_heartbeats <= 1
     }
@@ -636,8 +628,8 @@ impl<'b> CopySession<'b> {
             match appended {
                 Ok(Appended::All) => {}
                 Ok(Appended::Waiting(ticket)) => wait_for_room(store, ticket).await,
-                // This log is empty, but an earlier connection has already set its start offset. The master now sends
-                // from another file, because it has deleted that part meanwhile.
+                // An earlier connection has set the start offset of this empty log. The master has since deleted that
+                // part of its own log, and now sends from another file.
                 Err(ReplicaError::WrongPlace { at, end })
                     if LogBounds::of(log).is_empty() && at.get() % log.file_size() == 0 =>
                 {
