@@ -1,8 +1,7 @@
 //! The master's side of replication: accepts slaves and sends them the commit log.
 //!
-//! A mini-MQ slave speaks in frames. A RocketMQ 4.9.8 slave sends bare offsets, and receives blocks of the log. The
-//! flag `framed` tells them apart. Until its handshake succeeds, a connection is *unidentified*, and newer connections
-//! may evict it.
+//! A mini-MQ slave uses frames (`framed`). A RocketMQ 4.9.8 slave sends bare offsets, and receives blocks of the log.
+//! Until its handshake succeeds, a connection is *unidentified*, and newer connections may evict it.
 
 use std::convert::Infallible;
 use std::io;
@@ -92,8 +91,8 @@ impl Replication {
                 never = self.accept_slaves(&listener, tls) => match never {},
                 request = port::wait_for_release_request(&self, port) => request,
             };
-            // Another broker on this machine has asked for this port, to serve its clients. Close the listener first:
-            // closing `request` tells that broker that the port is free.
+            // Another broker on this machine needs this port for its clients. Close the listener first, because closing
+            // `request` tells that broker that the port is free.
             drop(listener);
             drop(request);
             self.report_no_slave_port(port::released_message(port));
@@ -130,8 +129,6 @@ impl Replication {
         }
     }
 
-    /// Serves one slave, and logs why its connection ended. Until the slave is admitted, `eviction` can close the
-    /// connection.
     pub(crate) async fn feed(
         self: Arc<Self>,
         stream: impl Future<Output = Result<LogStream, FeedError>>,
@@ -146,8 +143,7 @@ impl Replication {
             ended = self.serve_slave(stream, peer, eviction) => ended,
         };
         if self.role.quick_failover {
-            // The connection has ended. Sends wait for this slave until the name servers remove it from the in-sync
-            // set, so ask for that at once.
+            // Sends wait for this slave until the name servers remove it from the in-sync set, so ask for that at once.
             self.slaves.mark_leaving(peer);
             self.report_in_sync_change();
         }
@@ -185,15 +181,14 @@ impl Replication {
         peer: SocketAddr,
         eviction: EvictionToken,
     ) -> Result<Infallible, FeedError> {
-        // This token fires when the master steps down. Take it before the handshake checks the role, so that no
-        // admitted connection misses a step-down.
+        // Take the token before the handshake checks the role, so that no admitted connection misses a step-down.
         let step_down_token = self.slaves.step_down_token();
         let mut stream = stream.await?;
         let (mut reader, mut writer) = tokio::io::split(&mut stream);
         let mut offsets = OffsetDecoder::default();
-        // The first offset identifies the protocol: a mini-MQ slave sends −1 and continues with frames. If this master
-        // is slow to answer, the slave takes it for a RocketMQ master, and sends a real offset too. Read only 8 bytes,
-        // so that this second offset does not hide the −1.
+        // A mini-MQ slave sends −1 as its first offset, and continues with frames. If this master is slow to answer,
+        // the slave takes it for a RocketMQ master, and sends a real offset too. Read only 8 bytes, so that the second
+        // offset does not hide the −1.
         let first = (&mut reader).take(size_of::<i64>() as u64);
         let requested = self.next_offset(first, &mut offsets).await?;
         let mut frames = (requested == -1).then(FrameReader::for_slave_frames);
@@ -201,8 +196,6 @@ impl Replication {
             Some(frames) => {
                 let connection = (&mut reader, &mut writer);
                 match self.admit(peer, connection, frames).await {
-                    // This master lost the end of its log in a power cut, and uses the connection to copy it back from
-                    // the slave.
                     Err(restores @ JoinError::MasterRestores) => {
                         drop(eviction);
                         if let Err(error) = self.restore(stream).await {
@@ -336,8 +329,8 @@ impl Replication {
         let mut is_catching_up = true;
         loop {
             if log.max_offset().get() > at {
-                // A mini-MQ slave validates records, so it can be sent zeros for unreadable bytes, and will notice the
-                // damage.
+                // A mini-MQ slave validates records, so it will notice the damage if it gets zeros for unreadable
+                // bytes.
                 let read = match framed {
                     true => read_log_or_zeros(log, at, CHUNK_LEN).await?,
                     false => read_log(log, at, CHUNK_LEN).await?,
@@ -347,10 +340,9 @@ impl Replication {
                     let first = log.min_offset().get();
                     return Err(BadOffset::Deleted { requested, first }.into());
                 };
-                // Changes of ACL users travel on this connection, outside the log. Such a change counts as replicated
-                // once the slave acknowledges a record that was appended after it, so the change must be sent before
-                // that record. Therefore check for changes after reading the bytes. An earlier check could miss a
-                // change that is older than a record in these bytes.
+                // A change of ACL users counts as replicated once the slave acknowledges a record that was appended
+                // after the change. The change must therefore be sent before that record. Check for changes after
+                // reading the bytes, because an earlier check could miss a change that is older than a record in them.
                 users.send_if_changed(&mut writer).await?;
                 let end = at + bytes.len() as i64;
                 // Record the offset before the write, since the acknowledgement may arrive before the write returns.
@@ -401,8 +393,7 @@ impl Replication {
         }
     }
 
-    /// Sends the bytes of the log at offset `at`; without bytes, a heartbeat. Returns the confirmed offset that was
-    /// sent along.
+    /// Empty `bytes` make a heartbeat. Returns the confirmed offset that was sent along.
     async fn send_chunk(
         &self,
         writer: &mut WriteHalf<'_>,
@@ -460,8 +451,7 @@ async fn wait_for_growth(log: &CommitLog, at: i64) {
     .await
 }
 
-/// Writes the bytes of the log at offset `at` in blocks of at most `max_block_len` bytes; without bytes, one empty
-/// block.
+/// Empty `bytes` are written as one empty block.
 async fn write_blocks(
     writer: &mut WriteHalf<'_>,
     at: i64,

@@ -1,9 +1,9 @@
 //! The slave's replication loop (`HAClient` of RocketMQ 4.9.8): connects to the master, retries after errors, and
 //! truncates the local commit log where it diverges from the master's.
 //!
-//! The logs diverge when a master lost its last messages in a crash, and then wrote new ones at their offsets. With a
-//! mini-MQ master, the slave finds that offset by comparing the epochs of both logs. A RocketMQ master has no epochs.
-//! So before a slave appends anything, it also requests the last part of its own log again, and compares the bytes.
+//! The logs diverge when a master loses its last messages in a crash, and then writes new ones at their offsets. With a
+//! mini-MQ master, the slave finds the divergence by comparing epochs. A RocketMQ master has no epochs, so before a
+//! slave appends anything, it also requests the last part of its own log again and compares the bytes.
 //!
 //! Truncating takes a restart of the broker. If the master's log begins after the end of this one, the broker restarts
 //! with an empty log.
@@ -63,9 +63,8 @@ pub(super) fn record_start(store: &Store, at: i64) -> Result<i64, CopyError> {
 }
 
 impl Replication {
-    /// Schedules the truncation of the log at the record that contains offset `at`, for the next start. The removed
-    /// records are quarantined in a separate file. Refuses to remove the whole log, more than `max_len` bytes, or what
-    /// `policy` protects.
+    /// Schedules a truncation for the next start, at the record that contains offset `at`. Refuses to remove the whole
+    /// log, more than `max_len` bytes, or what `policy` protects.
     fn truncate_diverged_records(
         &self,
         at: i64,
@@ -85,8 +84,8 @@ impl Replication {
         if policy.forbids_truncation_at(truncate_at) {
             return Err(LogMismatch::LacksConfirmed(truncate_at).into());
         }
-        // The master may also lack changes of ACL users that were made after this offset. If there are any, mark the
-        // local users, so that they are quarantined before the master's users replace them.
+        // The master may also lack the changes of ACL users that were made after this offset. If there are any, the
+        // mark has the local users quarantined before the master's users replace them.
         if let Some(users) = &self.users {
             users.mark_unconfirmed_from(at);
         }
@@ -131,9 +130,8 @@ impl Replication {
         Ok(())
     }
 
-    /// Called before a slave stops. Sends `Frame::Leave`, and waits for the master to close the connection, which it
-    /// does once sends no longer wait for this slave. Returns at once if there is no connection, or if the master does
-    /// not support that frame.
+    /// Called before a slave stops. Sends `Frame::Leave`, and waits for the master to close the connection. Returns at
+    /// once if there is no connection, or if the master does not support that frame.
     pub(crate) async fn leave_master(&self) {
         self.master.leaving.cancel();
         let mut is_connected = self.master.supports_leave.subscribe();
@@ -157,7 +155,6 @@ impl Replication {
         follower.run().await
     }
 
-    /// Waits until a name server knows the master's addresses.
     pub(super) async fn wait_for_master_addresses(&self) -> MasterAddresses {
         let mut address_watch = self.master.watch_addresses();
         // A master that starts together with its slave registers a moment later.
@@ -177,8 +174,8 @@ impl Replication {
     }
 }
 
-/// While this guard lives, `supports_leave` says whether the connected master lets a stopping slave leave the in-sync
-/// set gracefully. Every master that writes a journal does.
+/// While this guard lives, `supports_leave` says whether the connected master understands `Frame::Leave`. Every master
+/// that writes a journal does.
 struct GracefulLeaveGuard<'b>(&'b Replication);
 
 impl<'b> GracefulLeaveGuard<'b> {
@@ -211,7 +208,7 @@ struct Follower<'b> {
     /// How many bytes at the end of the local log are compared with the master's log before copying resumes.
     compare_len: i64,
     last_lookup: Option<Instant>,
-    /// Since when copying fails with the present error, and whether that was logged.
+    /// When the current error began, and whether it was logged.
     error_since_and_logged: (Instant, bool),
     started: Instant,
     has_connected: bool,
@@ -232,9 +229,8 @@ impl Follower<'_> {
                     CopyError::OtherMaster
                 }
             };
-            // A slave does not report its lag while its master is marked as unreachable. So set that mark only if this
-            // attempt never reached the master. Otherwise a lagging slave could report itself as ready whenever it
-            // reconnects.
+            // Mark the master as unreachable only if this attempt never reached it. The mark stops the slave from
+            // reporting its lag, so a lagging slave could otherwise report itself as ready whenever it reconnects.
             if !std::mem::take(&mut self.has_connected) {
                 self.replication.master.progress.record_master_unreachable();
             }
@@ -258,7 +254,6 @@ impl Follower<'_> {
                 },
                 ended => ended,
             };
-            // The master has handed over.
             if matches!(ended, CopyError::SteppedDown) {
                 if !self.replication.master.writes_journal() {
                     self.replication.copy_last_tables(&master.clients).await;
@@ -295,8 +290,8 @@ impl Follower<'_> {
         }
     }
 
-    /// Whether the master may still be taking up its role. With elections that is always possible, and otherwise only
-    /// shortly after a command has made this broker a slave.
+    /// Whether the master may still be taking up its role. With elections that is always possible. Without them, it is
+    /// possible only shortly after a command has made this broker a slave.
     fn may_be_failing_over(&self) -> bool {
         self.replication.role.uses_elections()
             || self.started.elapsed() < ELECTION_GRACE
@@ -315,7 +310,6 @@ impl Follower<'_> {
             self.error_since_and_logged = (Instant::now(), false);
         }
         let (since, logged) = self.error_since_and_logged;
-        // A broker that was elected takes a moment to become master.
         if logged || self.may_be_failing_over() && since.elapsed() < ELECTION_GRACE {
             return;
         }
@@ -336,17 +330,16 @@ impl Follower<'_> {
             .await
             .map_err(|_| CopyError::ConnectTimeout)?;
         let mut stream = stream.map_err(ConnectionError::from)?;
-        // Only a snapshot can make up for a gap in the journal, and the handshake requests one if there are gaps. A gap
-        // found later ends the connection, to force another handshake.
+        // Only a snapshot can make up for a gap in the journal, and only the handshake requests one. So a new gap ends
+        // the connection, to force another handshake.
         let new_gap = next_gap(self.replication.log.journal.watch_gap());
         let joined = self.replication.join(&mut stream).await;
         if matches!(joined, Err(JoinError::MasterRestores)) {
-            // The master has lost the end of its log in a power cut, and wants it back from this slave.
             self.replication.offer_log(&mut stream).await?;
         }
         let master_log = joined?;
         let local_range = LogBounds::of(self.replication.store.log());
-        // The offset from which the master lacks this slave's records. It may be reported to the master below.
+        // The offset from which the master lacks this slave's records.
         let mut lost_from = None;
         let (start, master_end) = match &master_log {
             Some(master_log) => {
@@ -384,8 +377,8 @@ impl Follower<'_> {
         self.replication.master.progress.record_connect(master_end);
         self.has_connected = true;
         // Notify the master if it lacks confirmed records, which makes it restart. With elections, only an electable
-        // slave does so. Any other slave cannot take over, so the same master would be elected and restarted again and
-        // again.
+        // slave notifies it. Any other slave cannot take over, so the same master would be elected and restarted again
+        // and again.
         let may_notify =
             !self.replication.role.uses_elections() || self.replication.role.files.is_electable();
         if let Some(at) = lost_from
@@ -396,9 +389,9 @@ impl Follower<'_> {
             sent.map_err(ConnectionError::from)?;
         }
         let start = start?;
-        // Routes reserve id 0 for the master. A slave whose `brokerId` is 0 therefore registers under its master's
-        // `brokerId`, say 1. But the master also registered as 1 while it was a slave, and may have overwritten this
-        // slave's entry. A name server of an earlier release does not restore the entry, so register again.
+        // Routes reserve id 0 for the master, so a slave whose `brokerId` is 0 registers under its master's `brokerId`.
+        // The master used that id too while it was a slave, and may have overwritten this slave's entry. A name server
+        // of an earlier release does not restore the entry, so register again.
         if self.replication.role.uses_elections() && self.replication.identity.id == MASTER_ID {
             self.replication.registration.changed();
         }
@@ -419,8 +412,8 @@ impl Follower<'_> {
         if copy.is_log_verified() {
             self.compare_len = range::INITIAL_COMPARE_LEN;
         } else if matches!(ended, CopyError::Closed) {
-            // The master closed the connection before the comparison was done. It may have refused the requested
-            // offset, because its log was shorter than that at startup. So request an earlier offset next time.
+            // The master may have refused the requested offset because its log ended before that offset at startup.
+            // Request an earlier one next time.
             self.compare_len = self.compare_len.saturating_mul(16);
         }
         Err(ended)

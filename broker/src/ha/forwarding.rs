@@ -1,5 +1,5 @@
-//! After a handover, some clients still have the old route, so the former master forwards their requests to its
-//! successor for a while. This file tracks that time window. The forwarding itself is in `requests/context/forward.rs`.
+//! Tracks the time window after a handover in which the former master forwards requests to its successor, for clients
+//! that still have the old route. The forwarding itself is in `requests/context/forward.rs`.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -19,7 +19,7 @@ pub(crate) struct Forwarding {
     times: Mutex<Times>,
 }
 
-/// Timestamps on the [`boot_time`] clock, which is monotonic.
+/// Timestamps on the [`boot_time`] clock.
 #[derive(Clone, Copy, Debug, Default)]
 struct Times {
     /// Set when the handover begins, and again when it has made this broker a slave.

@@ -52,7 +52,7 @@ use minimq_store::{Epoch, MOST_EPOCHS, Member, PhysicalOffset};
 use crate::config::BrokerRole;
 
 pub(super) const MAX_PAYLOAD_LEN: usize = 1 << 20;
-/// Maximum payload length of a frame from a slave: a [`Join`] with the longest strings fits.
+/// Maximum payload length of a frame from a slave. A [`Join`] with the longest strings fits.
 pub(super) const MAX_JOIN_LEN: usize = 4096;
 const MAX_TEXT_LEN: usize = 1024;
 const HEADER_LEN: usize = 40;
@@ -78,7 +78,7 @@ impl Greeting {
         bytes
     }
 
-    /// `None` if the bytes are not a greeting, or one of an unknown version.
+    /// `None` if the bytes are not a greeting of a known version.
     pub(super) fn decode(bytes: &[u8; Self::LEN]) -> Option<Self> {
         let challenge = bytes.strip_prefix(&Self::MAGIC)?.try_into().ok()?;
         Some(Self { challenge })
@@ -101,7 +101,6 @@ pub(super) struct Join {
     pub(super) log_file_size: Option<i64>,
 }
 
-/// The master's description of its log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct MasterLog {
     pub(super) first: i64,
@@ -114,8 +113,8 @@ pub(super) struct MasterLog {
     pub(super) features: MasterFeatures,
 }
 
-/// Feature flags of a master. They are sent only to a slave that has sent its log file size: an older slave would
-/// misread the bits as a role.
+/// These flags are sent only to a slave that has sent its log file size, because an older slave would misread the bits
+/// as a role.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct MasterFeatures {
     /// The master checks the original client's permissions on a request that a slave forwards.
@@ -161,11 +160,10 @@ pub(super) enum Frame {
     MasterLog(MasterLog),
     StartAt(i64),
     Data(Data),
-    /// The slave has the log up to `end`. `time` is that of the last [`Data`].
     Ack {
         end: i64,
-        /// The offset below which the slave's log files have expired. The slave keeps these files because they still
-        /// hold an undelivered delayed message, an open transaction or the snapshot. 0 if it keeps no expired file.
+        /// The offset below which the slave's log files have expired, or 0 if it keeps no expired file. The slave keeps
+        /// such files while an undelivered delayed message, an open transaction or the snapshot pins them.
         wants_to_delete: i64,
         time: i64,
     },
@@ -248,8 +246,7 @@ impl Frame {
                     // `mark` is a random nonce that distinguishes epochs with the same number.
                     payload.put_u64(epoch.mark);
                 }
-                // Number c has the role in its two lowest bits (0: no journal, 1: `ASYNC_MASTER`, 2: `SYNC_MASTER`),
-                // and the feature flags above them.
+                // Bits 0 and 1 of c are the role: 0 for no journal, 1 for `ASYNC_MASTER` and 2 for `SYNC_MASTER`.
                 let role = log
                     .journaling_role
                     .map_or(0, |role| 1 + i64::from(role == BrokerRole::SyncMaster));

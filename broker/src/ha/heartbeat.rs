@@ -1,6 +1,5 @@
-//! Sends reports, here called heartbeats, to the name servers that elect the master (`enableControllerMode`). Each
-//! carries the state of this broker's log and, from a master, a *proposal*: the members that it wants in the in-sync
-//! set.
+//! Sends heartbeats to the name servers that elect the master (`enableControllerMode`). Each carries the state of this
+//! broker's log and, from a master, a *proposal*: the members that it wants in the in-sync set.
 //!
 //! The answers carry the state that the name servers have committed: who is master in which epoch, and who is in sync.
 //! They become events of the state machine that sets this broker's role.
@@ -64,7 +63,6 @@ fn parse_committed_state(header: ReportMemberResponse<'_>) -> Option<CommittedSe
     })
 }
 
-/// What was already logged, so that it is not logged again.
 #[derive(Debug, Default)]
 struct LoggedProblems {
     /// The last logged reason why this broker cannot take part in elections.
@@ -74,8 +72,7 @@ struct LoggedProblems {
 }
 
 impl LoggedProblems {
-    /// Logs clock skew once for each name server. `server_ms` is the server's time; `asked` and `answered` are local
-    /// times.
+    /// Logs clock skew once for each name server. `asked` and `answered` are local times.
     fn compare_clocks(&mut self, server: &str, server_ms: i64, (asked, answered): (i64, i64)) {
         // The server read its clock between request and answer. Take the closest local time in that span, so that
         // latency does not count as skew.
@@ -240,7 +237,7 @@ impl Replication {
     }
 
     /// Triggers a heartbeat at once if this master proposes another in-sync set, because sends wait for a lost slave
-    /// until the name servers have removed it.
+    /// until the name servers have removed that slave.
     pub(crate) fn report_in_sync_change(&self) {
         if self.slaves.proposal().is_some() && self.slaves.proposes_change() {
             self.role.heartbeat_now.notify_one();
@@ -254,8 +251,8 @@ impl Replication {
         leaving: bool,
     ) -> Result<Vec<impl Future<Output = HeartbeatOutcome> + use<>>, StoreError> {
         let store = self.store.clone();
-        // Load the store's id and epochs, creating them on first use. Pass `Slave` even on a master, because
-        // `take_part` would begin a new epoch for the role `Master`.
+        // `take_part` loads the store's id and epochs, or creates them. Pass `Slave` even on a master, because `Master`
+        // would begin a new epoch.
         let epoch_state = blocking(move || store.log_store().take_part(StoreRole::Slave)).await?;
         let end = self.store.log().max_offset();
         let (epoch, phase, declines_election) = {
@@ -288,7 +285,6 @@ impl Replication {
             newest_epoch: epoch_state.newest_seen,
             log_epoch: epoch_state.last_epoch(end),
             log_end: end.get(),
-            // False if a power cut may have removed the end of the log.
             intact: epoch_state.intact,
             electable: self.role.files.is_electable()
                 && !self.role.is_stopping.load(Ordering::Relaxed)

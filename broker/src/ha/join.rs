@@ -25,8 +25,8 @@ use super::frame::{Challenge, Frame, Greeting, Join, MasterLog};
 use super::slave_access::{SlaveAccount, may_replicate};
 use super::{Replication, blocking};
 
-/// How long a slave waits for the master's greeting. A mini-MQ master sends it at once, and a RocketMQ 4.9.8 master
-/// never does, so after this time the slave assumes a RocketMQ master.
+/// A mini-MQ master sends its greeting at once, and a RocketMQ 4.9.8 master sends none. After this time, the slave
+/// assumes a RocketMQ master.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, thiserror::Error)]
@@ -59,13 +59,11 @@ fn random_challenge() -> Challenge {
 }
 
 impl Replication {
-    /// The slave's side of the handshake. Returns `None` if the master is RocketMQ 4.9.8, which still waits for a real
-    /// offset.
+    /// Returns `None` if the master is RocketMQ 4.9.8, which still waits for a real offset.
     pub(super) async fn join(
         self: &Arc<Self>,
         stream: &mut LogStream,
     ) -> Result<Option<MasterLog>, JoinError> {
-        // The invalid offset −1 asks for a greeting, which only a mini-MQ master sends.
         send_offset(stream, -1).await?;
         let mut greeting = [0; Greeting::LEN];
         let received_len =
@@ -120,8 +118,7 @@ impl Replication {
         }
     }
 
-    /// The master's side of the handshake. Returns the slave's start offset and its account. A refused slave is sent
-    /// the reason.
+    /// Returns the slave's start offset and its account. A refused slave is sent the reason.
     pub(super) async fn admit(
         &self,
         peer: SocketAddr,
@@ -168,8 +165,7 @@ impl Replication {
         }
         let log = self.store.log();
         let mut master_log = self.describe_log(StoreRole::Master).await?;
-        // Tell the slave that this master checks the client's permissions on forwarded requests, and whether it uses
-        // `quickFailover`. Only a slave that is recent enough to send its file size understands these flags.
+        // Only a slave that is recent enough to send its file size understands these flags.
         if join.log_file_size.is_some() {
             master_log.features.checks_forwarded = true;
             master_log.features.has_short_lease = self.role.quick_failover;
@@ -194,17 +190,16 @@ impl Replication {
         if join.needs_snapshot {
             self.log.request_snapshot();
         }
-        // The offset is passed twice: as the end of the slave's log, and as where copying starts. They differ only for
-        // a RocketMQ slave.
+        // The end of the slave's log and the offset at which copying starts differ only for a RocketMQ slave.
         self.slaves
             .add(peer, Some(join.member), start_offset, start_offset)
             .map_err(|error| JoinError::Refused(error.to_string()))?;
         Ok((start_offset, account))
     }
 
-    /// Refuses a slave that has followed a newer master. With elections, any higher epoch at the slave shows that. With
-    /// configured roles it does not, because the epoch also rises at each restart of the master. Only a promotion makes
-    /// it jump to a new generation, so `is_outdated_by` looks for such a jump.
+    /// Refuses a slave that has followed a newer master. With elections, that is any slave with a higher epoch. With
+    /// configured roles, the epoch also rises at each restart of the master, so `is_outdated_by` looks for the jump to
+    /// a new generation that only a promotion causes.
     fn refuse_if_outdated(
         &self,
         join: &Join,
@@ -233,10 +228,9 @@ impl Replication {
         Ok(())
     }
 
-    /// After a power cut, this master must first copy the end of its log back from a slave; `MasterRestores` tells the
-    /// caller to do that. Normally any slave will do. But with `minInSyncReplicas` above 1, the master waits for one of
-    /// the slaves that were last in sync, if it knows them, and refuses all others. It can afford to wait, since it
-    /// could not accept messages alone anyway.
+    /// Decides whether this master may copy the end of its log back from the joining slave (`MasterRestores`). Normally
+    /// any slave will do. With `minInSyncReplicas` above 1, the master accepts only the slaves that were last in sync,
+    /// if it knows them. It can afford to wait, since it could not accept messages alone anyway.
     fn restore_or_refuse(&self, join: &Join, epoch_state: &EpochsContent) -> JoinError {
         let is_joining_slave = |member: &Member| member.store_id == join.member.store_id;
         let restores_from_any_slave =
@@ -266,7 +260,7 @@ impl Replication {
             newest_epoch: epoch_state.newest_seen,
             epochs: epoch_state.epochs,
             features: Default::default(),
-            // A slave also describes its log, when its master restores from it. Only a master sends its role.
+            // A slave also describes its log, when its master restores from it.
             journaling_role: Some(self.config.get().store.broker_role)
                 .filter(|_| role == StoreRole::Master),
         })

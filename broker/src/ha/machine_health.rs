@@ -22,8 +22,7 @@ use crate::base::{Mutex, boot_time};
 use super::Replication;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// How long a verdict is valid. It has to expire, because the next leader of the name servers may run a release that
-/// sends no verdicts.
+/// A verdict has to expire, because the next leader of the name servers may run a release that sends no verdicts.
 const VERDICT_TTL: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,8 +72,7 @@ impl Replication {
         sync_monitor(&self.store).times(boot_time())
     }
 
-    /// This broker's measurements for its next heartbeat. A master is isolated if it needs a slave, but no slave has
-    /// granted it a lease. The fsync times are included only with `SYNC_FLUSH`, where sends wait for them.
+    /// The fsync times are included only with `SYNC_FLUSH`, where sends wait for them.
     pub(super) fn health_sample(&self) -> HealthSample {
         // Discard the fsync times of a slave that is catching up: its fsyncs are slow because they are large.
         if self.lag_problem().is_some() {
@@ -154,9 +152,9 @@ impl Replication {
         if std::mem::replace(&mut *self.machine_health.last_fault.lock(), fault) == fault {
             return;
         }
-        // While the disk hangs, the store must refuse writes in two cases. With elections, the refusal makes producers
-        // look for the new master. With `ASYNC_FLUSH`, sends do not wait for the disk, and would not notice the hang.
-        // Otherwise producers already get a flush timeout.
+        // With elections, refusing writes makes producers look for the new master. With `ASYNC_FLUSH`, sends do not
+        // wait for the disk, and would not notice the hang without a refusal. In the remaining case, producers already
+        // get a flush timeout.
         let needs_refusal = self.role.uses_elections() || !self.store.log_store().is_sync_flush();
         let refuses = fault == Some(MachineFault::HungDisk) && needs_refusal;
         let refusal = refuses.then(|| Refusal {
