@@ -1,5 +1,5 @@
-//! The program `mqbroker`. Parses the options, and either performs a one-off action or runs the broker, optionally with
-//! a gRPC proxy in the same process, until a signal stops it.
+//! The program `mqbroker`. It either performs a one-off action, or runs the broker (optionally with a gRPC proxy) until
+//! a signal stops it.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -95,12 +95,12 @@ pub fn run() -> ExitCode {
     run_with(std::env::args_os())
 }
 
-/// As [`run`], with other arguments. The first is the name of the program.
+/// Like [`run`], with other arguments. The first is the name of the program.
 pub fn run_with(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     run_with_proxy(arguments, None)
 }
 
-/// As [`run_with`], in a program that has a proxy.
+/// Like [`run_with`], in a program that has a proxy.
 #[doc(hidden)]
 pub fn run_with_proxy(
     arguments: impl IntoIterator<Item = OsString>,
@@ -163,8 +163,8 @@ fn execute(arguments: &Arguments, proxy: Option<StartProxy>) -> Result<(), Strin
     let started = Instant::now();
     let config = load_config(&arguments.options, StoreAccess::Read)?;
     if arguments.options.print || arguments.options.print_important {
-        // Some defaults depend on the broker's role. The store may have saved another role than the configured one, but
-        // printing does not open the store. So derive them from the configured role.
+        // Some defaults depend on the broker's role. The store may have saved a different role, but printing does not
+        // open the store, so use the configured one.
         let keys = config.to_arc();
         Role::derive_defaults(&config, keys.fails_over_quickly_as(keys.store.broker_role));
     }
@@ -204,16 +204,16 @@ fn execute(arguments: &Arguments, proxy: Option<StartProxy>) -> Result<(), Strin
     if arguments.restore_archive {
         return restore(config);
     }
-    // Without a configuration file, settings that are changed at run time are saved in the store folder. So reload the
-    // configuration with write access to that folder. Skip the reload for a store of RocketMQ's DLedger mode, which is
-    // unsupported and must not be modified.
+    // Without a configuration file, run-time changes are saved in the store's folder, so reload the configuration with
+    // write access to it. A store of RocketMQ's DLedger mode is unsupported, and must not be modified.
     let config = match arguments.options.config_file.is_none()
         && start_check::refuse_dledger(&config.get()).is_ok()
     {
         true => load_config(&arguments.options, StoreAccess::Write)?,
         false => config,
     };
-    // All connections share one runtime: a runtime for each core is no faster, with one connection or with many.
+    // All connections share one runtime, because a runtime for each core is no faster, with one connection or with
+    // many.
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .thread_name("broker")
@@ -233,8 +233,7 @@ fn execute(arguments: &Arguments, proxy: Option<StartProxy>) -> Result<(), Strin
             None => (None, shutdown),
         };
         let mut port = serve(config, started, 0, &local, (&shutdown, &proxy_monitor)).await?;
-        // If no shutdown was requested, `serve` has returned because the broker asked for a restart, for example to
-        // truncate a slave's log.
+        // `serve` also returns when the broker asks for a restart, for example to truncate a slave's log.
         while !shutdown.is_requested() {
             let config = load_config(&arguments.options, StoreAccess::Read)?;
             port = serve(
@@ -250,8 +249,8 @@ fn execute(arguments: &Arguments, proxy: Option<StartProxy>) -> Result<(), Strin
     })
 }
 
-/// Returns the broker's shutdown signal, which fires after the proxy has stopped. The broker must keep running while
-/// the proxy finishes its last calls.
+/// Returns the broker's shutdown signal. It fires only after the proxy has stopped, because the proxy's last calls need
+/// the broker.
 fn shutdown_after_proxy(
     signalled: Shutdown,
     stop_proxy: impl Future<Output = ()> + Send + 'static,

@@ -1,5 +1,5 @@
-//! Backward compatibility: methods and module paths that earlier releases made public. They forward to the current
-//! code, so that programs written against those releases still compile.
+//! Methods and module paths that earlier releases made public. They forward to the current code, so that programs
+//! written against those releases still compile.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ impl Broker {
         }
     }
 
-    /// Runs `work` on the blocking pool; it is waited for when the broker stops.
+    /// Runs `work` on the blocking pool. A stopping broker waits for it.
     pub fn in_background(self: &Arc<Self>, work: impl FnOnce(&Self) + Send + 'static) {
         let broker = self.clone();
         self.tasks.spawn_blocking(move || work(&broker));
@@ -31,8 +31,8 @@ impl Broker {
         self.log.refuse_on_slave()
     }
 
-    /// Returns whether the journal (the broker's metadata records in the commit log) needs no periodic maintenance. As
-    /// a side effect, advances the offset up to which retention may delete the commit log.
+    /// Whether the journal needs no periodic maintenance. Also advances the offset up to which retention may delete the
+    /// commit log.
     pub fn is_journal_idle(&self) -> bool {
         self.waiting.advance_retention();
         !self.has_journal_work()
@@ -43,7 +43,7 @@ impl Broker {
         self.positions.position(group, topic, queue_id)
     }
 
-    /// As [`Broker::position`], but returns `None` if finding the offset would require reading messages.
+    /// Like [`Broker::position`], but returns `None` if finding the offset would require reading messages.
     pub fn known_position(&self, group: &str, topic: &str, queue_id: i32) -> Option<i64> {
         self.positions.known_position(group, topic, queue_id)
     }

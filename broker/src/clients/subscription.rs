@@ -12,10 +12,10 @@ use crate::config::BrokerConfig;
 use crate::selector::sql::compiled_bytes;
 use crate::selector::{PullFilter, filter_of};
 
-/// Estimated memory of a subscription or a group member in the client registry, excluding its strings.
+/// The estimated memory of a subscription or a group member, excluding its strings.
 pub(super) const ENTRY_BYTES: usize = 512;
 
-/// One group's subscription of one topic.
+/// One group's subscription to one topic.
 #[derive(Debug)]
 pub struct Subscription {
     /// The subscription as the client sent it.
@@ -27,8 +27,7 @@ pub struct Subscription {
 }
 
 impl Subscription {
-    /// Compiles a client's subscription, and adds its memory to `memory_in_use`. The filter is built from the
-    /// expression text, and not from the client's tag hash codes, which some clients compute wrongly.
+    /// Builds the filter from the expression text, because some clients compute their tag hash codes wrongly.
     pub(super) fn new(data: SubscriptionData, memory_in_use: &ByteCount) -> Self {
         let mut this = Self {
             charge: memory_in_use.charge(Self::bytes_for(&data)),
@@ -63,7 +62,7 @@ impl Subscription {
     /// Compiles the filter of this subscription.
     ///
     /// # Errors
-    /// Why its expression is invalid.
+    /// The expression is invalid.
     pub fn compile(&self) -> Result<PullFilter, String> {
         filter_of(
             &self.data.sub_string,
@@ -78,7 +77,6 @@ impl Subscription {
     }
 }
 
-/// Refuses any expression type other than tags if `enablePropertyFilter` is off.
 pub(crate) fn check_expression_type(
     expression_type: &str,
     config: &BrokerConfig,
@@ -92,8 +90,7 @@ pub(crate) fn check_expression_type(
     }
 }
 
-/// Compiles a filter expression that is contained in a request. `class_filter` is set if the consumer filters at a
-/// filter server.
+/// `class_filter` is set if the consumer filters at a filter server.
 pub(crate) fn compile_request_filter(
     text: &str,
     expression_type: Option<&str>,

@@ -1,7 +1,6 @@
 //! Configuration keys of the archive.
 //!
-//! `fileReservedTime` is the retention time of the commit log, and the attribute `reserve.time` is the retention time
-//! of one topic.
+//! `fileReservedTime` is the retention time of the commit log, and the attribute `reserve.time` is that of one topic.
 
 use minimq_archive::Location;
 use minimq_common::config::ByteSize;

@@ -1,11 +1,10 @@
-//! Access to configuration keys by name: reads and sets values as text, and decides which keys may be changed by a
-//! request or by the catalog.
+//! Reads and sets configuration keys by name, and decides which keys a request or the catalog may change.
 
 use minimq_common::config::{Reading, Section, UpdateError, find_key};
 
 use super::BrokerConfig;
 
-/// These keys can never be changed by a request, even if configBlackList does not contain them.
+/// No request may change these keys, even if `configBlackList` does not contain them.
 const BLACK_LIST: [&str; 3] = ["brokerConfigPath", "rocketmqHome", "configBlackList"];
 /// Keys that can change at run time but are specific to one machine or broker set. The catalog cannot set them, since
 /// brokers that join later must not inherit them.
@@ -55,8 +54,7 @@ impl BrokerConfig {
         listed.any(|listed| listed.trim() == key)
     }
 
-    /// Checks that this broker would accept `key=value` from the catalog. The value is tried on a copy, so nothing
-    /// changes.
+    /// Checks that this broker would accept `key=value` from the catalog.
     pub(crate) fn check_cluster_key(&self, key: &str, value: &str) -> Result<(), String> {
         let key = cluster_key(key)?;
         if self.is_black_listed(key) {
@@ -86,7 +84,7 @@ impl BrokerConfig {
         Some(changed)
     }
 
-    /// Whether a key has this value. Compares after parsing, so that different spellings of one value are equal.
+    /// Compares after parsing, so that different spellings of one value are equal.
     pub(super) fn has_value(&self, key: &str, value: &str) -> bool {
         self.with_value(key, value)
             .is_some_and(|changed| changed.value_of(key) == self.value_of(key))

@@ -171,8 +171,7 @@ pub(crate) enum WhenAlone {
 }
 
 impl WhenAlone {
-    /// Returns `Succeeds` if `SYNC_MASTER` is only the default role: masters are elected, and the operator has not set
-    /// `brokerRole`.
+    /// Returns `Succeeds` if `SYNC_MASTER` is only the default role of an elected master.
     pub(crate) fn of(config: &Config<BrokerConfig>) -> Self {
         if config.get().store.enable_controller_mode && !config.is_given("brokerRole") {
             Self::Succeeds
@@ -197,14 +196,13 @@ impl BrokerConfig {
             && role == BrokerRole::SyncMaster
     }
 
-    /// Whether this master, if it loses the end of its log in a power cut, copies that part back from its slaves.
+    /// Whether this master copies the end of its log back from its slaves after losing it in a power cut.
     pub(crate) fn restores_from_slaves(&self) -> bool {
         let keys = &self.store;
         !keys.enable_controller_mode && keys.broker_role == BrokerRole::SyncMaster
     }
 
-    /// Whether the master waits indefinitely to restore its log from a slave. This applies to a master that could not
-    /// accept messages without a slave anyway.
+    /// A master waits indefinitely to restore its log if it could not accept messages without a slave anyway.
     pub(crate) fn waits_indefinitely_for_restore(&self) -> bool {
         self.restores_from_slaves() && self.store.min_in_sync_replicas > 1
     }
@@ -370,7 +368,7 @@ impl BrokerConfig {
     /// The address the sockets are bound to.
     ///
     /// # Errors
-    /// When the key's text is no IP address.
+    /// `bindAddress` is not an IP address.
     pub fn bind_ip(&self) -> Result<IpAddr, String> {
         self.bind_address
             .trim()

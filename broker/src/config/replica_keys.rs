@@ -1,7 +1,7 @@
 //! Declares and validates the replication settings of RocketMQ 5.x.
 //!
-//! In mini-MQ these keys change no behaviour: only `brokerRole` and `minInSyncReplicas` control replication. So a key
-//! is accepted only if those two settings already give the guarantee that the key asks for.
+//! These keys change no behaviour, because only `brokerRole` and `minInSyncReplicas` control replication. So a key is
+//! accepted only if those two already give the guarantee that it asks for.
 
 use std::net::SocketAddr;
 

@@ -1,5 +1,4 @@
-//! The broker's network configuration keys (`NettyServerConfig` of RocketMQ 4.9.8), and two checks of how clients may
-//! reach the broker.
+//! The broker's network configuration keys (`NettyServerConfig` of RocketMQ 4.9.8).
 
 use minimq_common::internal::AccessAddress;
 
@@ -88,7 +87,6 @@ impl BrokerConfig {
         !self.broker.acl_enable && !self.users.authentication_enabled && !self.tls_auth_client
     }
 
-    /// Rejects `remotingAccessAddr` if `gatewayEnable` is off, because the address would have no effect.
     pub(crate) fn check_access_address(&self) -> Result<(), String> {
         if self.server.access_address.is_some() && !self.grpc.gateway_enable {
             return Err("--advertise and remotingAccessAddr have no effect with gatewayEnable=false: remove one of \

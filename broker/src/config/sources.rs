@@ -36,8 +36,7 @@ pub enum Program {
 enum Layer {
     Preset,
     /// The altered keys in the store, when `mqbroker` runs with `-c`. Such a broker saves run-time changes in its
-    /// configuration file. The keys in the store are therefore left over from an earlier run without `-c`, and the file
-    /// overrides them.
+    /// configuration file. So the keys in the store are left over from a run without `-c`, and the file overrides them.
     FormerlyAltered,
     File,
     Altered,
@@ -104,7 +103,6 @@ impl BrokerSources<'_> {
         });
         rejected.extend(conflicts_with_altered_keys(&assignments));
 
-        // Warn about each dropped or overridden value, unless the key ends up with that value anyway.
         let mut config = resolve(&self.user, assignments.iter(), warnings)?;
         for (RawSetting { key, value, origin }, reason) in rejected {
             if !config.get().has_value(&key, &value) {
@@ -216,21 +214,21 @@ impl BrokerSources<'_> {
     ) -> Option<&'static str> {
         let RawSetting { key, value, .. } = &assignment.setting;
         let is_altered = matches!(assignment.layer, Layer::Altered | Layer::FormerlyAltered);
-        // Ignore these two keys if they are altered. The store's path cannot come from the store itself. An altered
-        // `listenPort` is only the advertised port, such as a container's mapped port, and not the port to bind.
+        // The store's path cannot come from the store itself. An altered `listenPort` is only the advertised port, such
+        // as a container's mapped port, and not the port to bind.
         if is_altered && ["listenPort", "storePathRootDir"].contains(&key.as_str()) {
             return Some("it has no effect in this file: give it at the start, or remove the line");
         }
         if self.is_read_by_all_releases(assignment) {
-            // The assignment applies, unless it is an altered value that another program has listed as ignored. For
-            // example, the store was upgraded under `minimq`, and is now run by `minimq node`.
+            // Another program may have listed an altered value as ignored. For example, the store was upgraded under
+            // `minimq`, and is now run by `minimq node`.
             return (is_altered && ignored.contains(key, value)).then_some(upgrade::REASON);
         }
         if let Some(objection) = (self.objection)(key, value) {
             return Some(objection);
         }
-        // On the first start after an upgrade, list values that could lose messages, and altered keys that are specific
-        // to one machine, such as `brokerIP1`.
+        // On the first start after an upgrade, list the values that could lose messages, and the altered keys that are
+        // specific to one machine.
         if ignored.is_upgrade()
             && (upgrade::endangers_messages(baseline, key, value)
                 || is_altered && is_local_key(key))
@@ -260,8 +258,8 @@ fn resolve<'a>(
     Config::load_given(sources, given.collect(), warnings)
 }
 
-/// Finds conflicts between altered keys and other sources, and returns each overridden assignment with a warning. The
-/// warning is needed because the altered keys are in the store, where an operator would not look for them.
+/// Returns each assignment that loses a conflict between an altered key and another source, with a warning. The warning
+/// is needed because an operator would not look for keys in the store.
 fn conflicts_with_altered_keys(
     assignments: &[Assignment],
 ) -> impl Iterator<Item = (RawSetting, &'static str)> {
