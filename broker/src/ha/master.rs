@@ -1,5 +1,4 @@
-//! What a slave knows about its master. The replication tasks write this state; health checks and request forwarding
-//! read it.
+//! A slave's view of its master, which the replication tasks keep up to date.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
@@ -44,8 +43,7 @@ pub struct Master {
     pub(super) append_lock: tokio::sync::Mutex<()>,
     /// The offset of the last record that arrived damaged, or −1.
     last_damaged_offset: AtomicI64,
-    /// `Ok` if the slave is connected and its log is a prefix of the master's, and otherwise the reason why not. `None`
-    /// during the first attempt.
+    /// `Ok` if the slave is connected and its log is a prefix of the master's. `None` during the first attempt.
     connection: watch::Sender<Option<Result<(), String>>>,
     /// Whether the error in `connection` persists until an operator changes something.
     pub(super) needs_operator: AtomicBool,
@@ -121,8 +119,7 @@ impl Master {
         is_new
     }
 
-    /// Takes the master's addresses from a name server's answer. Ignores an answer that still names this broker
-    /// (`local_address`).
+    /// Ignores an answer that still names this broker (`local_address`) as master.
     pub(crate) fn update_from_registration(
         &self,
         answer: &RegistrationAnswer,
@@ -145,8 +142,8 @@ impl Master {
 
     fn update_reachability(&self) {
         self.is_unreachable.send_modify(|is_unreachable| {
-            // Refresh the time on every call while the master is reachable. During an outage the time then stays at the
-            // outage's start.
+            // The time is refreshed only while the master is reachable, so during an outage it stays at the outage's
+            // start.
             if !*is_unreachable {
                 *self.unreachable_since.lock() = boot_time();
             }
@@ -189,8 +186,8 @@ impl Master {
         self.connection.borrow().clone()?.err()
     }
 
-    /// The health problem of a slave that is not replicating, including during its first attempt. An error that needs
-    /// no operator, such as an unreachable master, leaves the slave only degraded: it can still serve consumers.
+    /// An error that needs no operator, such as an unreachable master, leaves the slave only degraded, because it can
+    /// still serve consumers.
     pub(crate) fn replication_problem(&self) -> Option<Problem> {
         let (impact, reason) = match self.connection.borrow().clone() {
             Some(Ok(())) => return None,
@@ -213,7 +210,6 @@ impl Master {
         self.update_reachability();
     }
 
-    /// Returns when the slave has compared its log with the master's, and copies it.
     pub(super) async fn wait_until_logs_match(&self) {
         let mut connection = self.connection.subscribe();
         let _ = connection.wait_for(|state| *state == Some(Ok(()))).await;

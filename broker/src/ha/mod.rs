@@ -1,14 +1,14 @@
 //! Replication and failover within a broker set (`HAService` and `SlaveSynchronize` of RocketMQ 4.9.8). A slave copies
 //! the commit log of its master byte by byte.
 //!
-//! A master's side starts in `feed`, and a slave's in `follow` and `copy`. They speak the protocol in `frame`, or with
-//! a RocketMQ broker the one in `plain`. The state machine in `role` decides whether a broker is master or slave, and
+//! A master's side starts in `feed`, and a slave's in `follow` and `copy`. They speak the protocol in `frame` or, with
+//! a RocketMQ broker, the one in `plain`. The state machine in `role` decides whether a broker is master or slave, and
 //! `transition` executes its actions.
 //!
-//! A *handover* is a planned transfer of the master role, and a *promotion* is an operator's command that makes a slave
-//! master. An election is *unclean* if the winner may lack acknowledged messages. An epoch's number jumps to a new
-//! *generation* when an operator accepts a loss of messages: by a promotion, or by a forced or unclean election.
-//! Records that a slave truncates are *quarantined*: saved in a separate file.
+//! A *promotion* is an operator's command that makes a slave master. An election is *unclean* if the winner may lack
+//! acknowledged messages. An epoch's number jumps to a new *generation* when an operator accepts a loss of messages: by
+//! a promotion, or by a forced or unclean election. Records that a slave truncates are *quarantined*: saved in a
+//! separate file.
 
 mod confirmed;
 mod copy;
@@ -73,10 +73,8 @@ pub(crate) use users::{ReplicatedUsers, RequestHash, UsersFolderLock};
 
 /// Maximum number of log bytes sent or received at once. A chunk fits in the CPU cache while it is checked and copied.
 const CHUNK_LEN: i64 = 256 << 10;
-/// How many times a lease is renewed within its duration. Each acknowledgement of a slave renews it.
 const RENEWALS_PER_LEASE: u32 = 5;
 
-/// Keeps this broker's role, and copies the log from its master or to its slaves.
 pub(crate) struct Replication {
     pub(crate) config: Arc<Config<BrokerConfig>>,
     pub(crate) identity: Arc<Identity>,

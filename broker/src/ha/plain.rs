@@ -1,7 +1,6 @@
-//! Encoding, decoding and offset checks for RocketMQ 4.9.8's replication protocol (`HAConnection` and `HAService`),
-//! without I/O. A slave sends only 8-byte offsets, each the end of its commit log. Its master sends *blocks*: a head
-//! with a log offset (8 bytes) and a length (4 bytes), followed by that many bytes of the log. An empty block is a
-//! heartbeat. Numbers are big-endian.
+//! RocketMQ 4.9.8's replication protocol (`HAConnection` and `HAService`), without I/O. A slave sends only 8-byte
+//! offsets, each the end of its commit log. Its master sends *blocks*: a head with a log offset (8 bytes) and a length
+//! (4 bytes), followed by that many bytes of the log. An empty block is a heartbeat. Numbers are big-endian.
 
 use bytes::{Buf, Bytes, BytesMut};
 
@@ -26,7 +25,7 @@ pub(super) struct OffsetDecoder {
 }
 
 impl OffsetDecoder {
-    /// Consumes received bytes, and returns the last offset that they complete, if any. Earlier offsets are outdated.
+    /// Returns the last offset that `bytes` complete, if any. Earlier offsets are outdated.
     pub(super) fn decode_latest(&mut self, bytes: &[u8]) -> Option<i64> {
         self.partial.extend_from_slice(bytes);
         let complete_len = self.partial.len() - self.partial.len() % 8;
@@ -37,7 +36,6 @@ impl OffsetDecoder {
     }
 }
 
-/// The facts about the master's log that decide whether a RocketMQ slave's offset is accepted.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct LogState {
     /// Offset of the first byte that is not deleted.
@@ -88,9 +86,9 @@ pub(super) fn start_offset(requested: i64, log: LogState) -> Result<i64, BadOffs
         _ if requested < 0 => Err(BadOffset::Negative(requested)),
         _ if requested > end => Err(BadOffset::Beyond { requested, end }),
         _ if requested < first => Err(BadOffset::Deleted { requested, first }),
-        // This broker did not have the slave's last bytes at its start, and has not sent them since. So they may be
-        // messages that it lost in a crash. Offset 1 is always accepted: an empty mini-MQ slave requests it to get the
-        // whole log, and fills in the first byte, which is always 0.
+        // This broker did not have the slave's last bytes at startup, and has not sent them since, so they may be
+        // messages that it lost in a crash. Offset 1 is exempt, because an empty mini-MQ slave requests it to get the
+        // whole log.
         _ if requested > end_at_start.max(sent_before).max(1) => Err(BadOffset::MayHaveDiverged {
             requested,
             end_at_start,
@@ -129,9 +127,8 @@ impl BlockDecoder {
             if received.len() < HEAD_LEN {
                 return Ok(None);
             }
-            // A mini-MQ master opens with a `Greeting`. If the greeting came too late, this slave has fallen back to
-            // RocketMQ's protocol. Reject the greeting here: it would parse as a block head, and an empty slave would
-            // accept its bogus offset.
+            // If a mini-MQ master's `Greeting` comes too late, this slave has already fallen back to RocketMQ's
+            // protocol. The greeting would parse as a block head, and an empty slave would accept its bogus offset.
             if received.starts_with(&Greeting::MAGIC) {
                 return Err(BadBlock::LateGreeting);
             }

@@ -1,8 +1,8 @@
 //! The replication (HA) port, from which slaves copy the log: `listenPort` + 1, as in RocketMQ 4.9.8.
 //!
-//! If brokers A and B on one machine have the `listenPort`s 10911 and 10912, A's HA port is B's client port. The client
-//! port has priority. If A has started first, B asks it over a Unix socket to release the port. A agrees unless a slave
-//! has already used it, and continues without an HA port.
+//! If brokers A and B on one machine have the `listenPort`s 10911 and 10912, A's HA port is B's client port, which has
+//! priority. If A has started first, B asks it over a Unix socket to release the port. Unless a slave has already used
+//! the port, A agrees and continues without an HA port.
 
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -20,7 +20,6 @@ use super::Replication;
 
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// If `listenPort` is 0 (any free port), the HA port is 0 too.
 pub(crate) fn ha_port_for(config: &BrokerConfig, port: u16) -> u16 {
     if config.server.listen_port == 0 {
         0
@@ -69,8 +68,8 @@ pub(crate) async fn request_release(addr: SocketAddr) {
     }
 }
 
-/// Waits until another broker requests this port. Requests are refused once a slave has used it. The caller must close
-/// the port and then drop the returned stream, which tells the other broker to go ahead.
+/// Waits for a request to release `port` that can be granted. The caller must close the port and then drop the returned
+/// stream, which tells the other broker to go ahead.
 pub(super) async fn wait_for_release_request(ha: &Replication, port: u16) -> UnixStream {
     let listen = || {
         let listener = unix::UnixListener::bind_addr(&release_socket(port)?)?;

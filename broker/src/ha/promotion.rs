@@ -24,8 +24,8 @@ use super::role_files::{AssignedRole, ReplacedMaster};
 use super::transition::duplicate_master_message;
 
 const PEER_TIMEOUT: Duration = Duration::from_secs(3);
-/// Timeout of a request to a name server. It is short, because a dead name server would delay the broker's start, and
-/// the other name servers have the same routes.
+/// This is short, because a dead name server would delay the broker's start, and the other name servers have the same
+/// routes.
 const NAME_SERVER_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a slave may take to catch up with its paused master during a handover.
 pub(crate) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -101,8 +101,8 @@ impl Replication {
             .take_over_if_reachable(old_master.as_deref(), local_id, elected_at_ms, force)
             .await?;
         let role = self.role.files.role_as_master();
-        // The two brokers swap ids: this one gets the master id 0, and the old master gets `local_id`. If the old
-        // master has not handed over, `notify_replaced_master` tells it so later.
+        // The two brokers swap ids. If the old master has not handed over, `notify_replaced_master` tells it its new id
+        // later.
         let replaced = old_master.clone().filter(|_| !handed_over);
         let assigned = AssignedRole {
             elected_at_ms,
@@ -205,8 +205,8 @@ impl Replication {
         Ok(handed_over)
     }
 
-    /// If two brokers claim to be master, the one with the later timestamp wins. The result is later than that of every
-    /// known promotion, even if another broker's clock was ahead.
+    /// Returns a time later than that of every known promotion, even if another broker's clock was ahead. If two
+    /// brokers claim to be master, the one with the later time wins.
     fn promotion_timestamp(&self) -> i64 {
         let now = self.clock.now_ms();
         let epoch_state = self.store.log_store().epochs();
@@ -252,8 +252,7 @@ impl Replication {
             .await
             .map_err(|error| error.to_string())?;
         let started = Instant::now();
-        // Wait until the log is long enough and replication reports no error. The length alone is not enough: a
-        // diverged log may be just as long.
+        // The length alone is not enough, because a diverged log may be just as long.
         while self.log.end() < master_log_end || self.master.trouble().is_some() {
             if started.elapsed() >= CATCH_UP_TIMEOUT {
                 // If this request is lost, the master resumes when its pause expires.
@@ -267,8 +266,8 @@ impl Replication {
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        // If the master does not replicate metadata through the log, copy the master's latest consumer offsets, so that
-        // groups do not get messages twice.
+        // Without a journal, the log has no consumer offsets. Copy the master's latest ones, so that groups do not get
+        // messages twice.
         if !self.master.writes_journal()
             && let Err(error) = self.copy_tables_once().await
         {
@@ -348,8 +347,8 @@ impl Replication {
     }
 
     /// Waits until the master at `other` has asked this broker to become its slave, or the pause of sends expires. Only
-    /// a master that was promoted by command asks. If no request comes, this broker stays master and reports `other` as
-    /// a duplicate.
+    /// a master that was promoted by command sends that request. Without it, this broker stays master and reports
+    /// `other` as a duplicate.
     pub(crate) async fn wait_for_demotion(&self, other: &str) {
         let phase = || self.role.machine.lock().phase();
         while matches!(phase(), Phase::Paused { .. }) {

@@ -16,7 +16,7 @@ use super::repair_sources::HEAD_LEN;
 
 pub(super) const INITIAL_COMPARE_LEN: i64 = 64 * 1024;
 
-/// A log, from the first byte that is not deleted to its end.
+/// The range of a log that is not deleted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct LogBounds {
     pub(super) first: i64,
@@ -42,8 +42,7 @@ impl LogBounds {
 /// Why a slave's log cannot be continued with its master's. In the messages, "it" is the master.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum LogMismatch {
-    /// The logs differ so close to the start of the compared range (this offset) that they may differ before it too.
-    /// The slave has to compare a longer range.
+    /// The logs differ so close to this offset, the start of the compared range, that they may differ before it too.
     #[error("its log differs from this slave's at offset {0}")]
     CompareMore(i64),
     /// Both logs are equal before this offset.
@@ -90,16 +89,16 @@ pub(super) enum LogMismatch {
     Emptied { theirs: i64, first: i64 },
 }
 
-/// The first offset to request from the master, chosen so that the slave receives again up to `compare_len` bytes that
-/// it already has and can compare them. In the replication protocol, offset 0 means "the master chooses the start".
+/// Chooses the offset so that the slave gets up to `compare_len` bytes that it already has, and can compare them.
+/// Offset 0 lets the master choose.
 fn first_offset_to_request(
     local: LogBounds,
     master: LogBounds,
     compare_len: i64,
 ) -> Result<i64, LogMismatch> {
     // Avoid offset 0, because a RocketMQ master would then send only its last file. To copy a log from its very start,
-    // the slave requests offset 1 and writes the first byte itself. That is the high byte of a record's length, and
-    // always 0.
+    // the slave requests offset 1 and writes the first byte itself. That byte is the high byte of a record's length, so
+    // it is always 0.
     let lowest = local.first.max(master.first).max(1);
     if local.end == 0 {
         return Ok(if master.end > 0 {
@@ -132,8 +131,7 @@ pub(super) struct CopyStart {
     pub(super) local: LogBounds,
     /// The first offset to request. 0 lets the master choose.
     pub(super) from: i64,
-    /// A difference counts as the first one between the logs only if at least this many equal bytes precede it, counted
-    /// from `from`.
+    /// A difference counts as the first one between the logs only if it lies at least this many bytes after `from`.
     min_match_len: i64,
     /// Whether the epochs show that the slave's log is a copy of the master's.
     is_same_log: bool,
@@ -157,9 +155,9 @@ impl CopyStart {
         compare_len: i64,
     ) -> Result<Self, LogMismatch> {
         let from = first_offset_to_request(local, master, compare_len)?;
-        // If the compared range starts where the master's log does, it starts with a record header (`HEAD_LEN` bytes).
-        // A header identifies its record, so one equal header is proof enough. Elsewhere the range may start inside a
-        // message body, and bodies in unrelated logs can be equal, so a longer match is required.
+        // The master's log starts with a record header (`HEAD_LEN` bytes), which identifies its record, so one equal
+        // header is proof enough. Elsewhere the range may start inside a message body. Bodies in unrelated logs can be
+        // equal, so a longer match is required there.
         let min_match_len = if from == master.first {
             HEAD_LEN
         } else {
@@ -183,9 +181,8 @@ impl CopyStart {
         let first = master.first;
         let end = master.end;
         // If the slave's log ends at or before the start of the master's, there are no bytes to compare. Either the
-        // slave has been offline for long, or its log comes from an unrelated master. The logs are unrelated if they
-        // have no epoch in common. But a master keeps only its last `MOST_EPOCHS` epochs, so if its list is full, it
-        // may have dropped the common epoch.
+        // slave has been offline for long, or the logs are unrelated and have no epoch in common. A master keeps only
+        // its last `MOST_EPOCHS` epochs, though, so a full list may have lost the common one.
         let epochs_are_conclusive = !epochs.is_empty() && master.epochs.len() < MOST_EPOCHS;
         if !local.is_empty()
             && local.end <= first
@@ -222,8 +219,8 @@ impl CopyStart {
         }
         let equal = local.iter().zip(master).take_while(|(a, b)| a == b).count();
         let at = at + equal as i64;
-        // A few equal bytes may be chance: the logs may differ before the compared part too, unless that part begins at
-        // the lowest offset that can be requested.
+        // A short match may be a coincidence, so the logs may also differ before the compared range, unless no lower
+        // offset can be requested.
         let may_differ_earlier =
             at - self.from < self.min_match_len && self.from > self.local.first.max(1);
         if self.is_same_log {

@@ -1,7 +1,7 @@
 //! A background task that repairs damaged parts of the commit log with copies from the other members of the set.
 //!
-//! A reader that meets an invalid record only reports its offset. Each round of the task verifies those reports. The
-//! store lists the parts that really are damaged in `damage()`, together with those that recovery found at startup. A
+//! A reader that meets an invalid record only reports its offset, and each round of the task verifies those reports.
+//! The store's `damage()` lists the parts that really are damaged, including those that recovery found at startup. A
 //! part is *undecided* until it is repaired or given up, and each round looks for an intact copy of it. Readers skip a
 //! part that is given up.
 
@@ -45,9 +45,8 @@ impl Replication {
         self.stopping.run_until_cancelled(rounds).await;
     }
 
-    /// Called on a master when a slave connects. A slave that receives a damaged record reconnects, and starts a little
-    /// before that record. To avoid sending the same damaged record again, the master verifies its log from the slave's
-    /// start offset `from` on, and waits briefly for any repair.
+    /// Verifies this master's log from a connecting slave's start offset `from` on, and waits briefly for any repair. A
+    /// slave that receives a damaged record reconnects a little before that record, and would otherwise get it again.
     pub(super) async fn repair_for_slave(&self, from: i64) {
         // Recent bytes are sent from memory, so damage on the disk cannot affect them.
         if self.store.log().is_hot(PhysicalOffset(from)) {
@@ -75,7 +74,6 @@ impl Replication {
     /// Returns a message for the operator if damage remains.
     async fn repair_round(&self) -> Result<Option<String>, StoreError> {
         let damage = self.store.log_store().damage();
-        // Forget the damage in log files that have been deleted.
         damage.remove(&(0..self.store.log().min_offset().get()));
         if damage.has_reports() {
             let store = self.store.clone();
@@ -102,9 +100,9 @@ impl Replication {
                 RepairAction::Copy(copy) => {
                     may_block(|| internal::repair(&self.store, &part, &copy.patch))?;
                     tracing::warn!("{copy}");
-                    // A part in the state `Waiting` was found while the store was open, so the consume queues already
-                    // have its messages. Any other part was found at startup, and the queues were built without its
-                    // messages. Request a restart of the broker to add them, and wait for it.
+                    // A `Waiting` part was found while the store was open, so the consume queues already have its
+                    // messages. Any other part was found at startup, and only a restart adds its messages to the
+                    // queues.
                     if part.state != DamageState::Waiting {
                         tracing::warn!(
                             "this broker starts again to add the repaired messages to its queues"

@@ -27,8 +27,8 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) const MAX_REPAIR_LEN: i64 = 64 << 20;
 /// Length of the prefix of a record that contains its offset, checksum and timestamps.
 pub(super) const HEAD_LEN: i64 = 64;
-/// To verify that a member has the same log, the records at these distances after a damaged part are compared. Several
-/// are tried, because the member's log may be damaged near the part too, and may end before the distant records.
+/// To verify that a member has the same log, the records at these distances after a damaged part are compared. A near
+/// record may be damaged on the member too, and a distant one may lie beyond the member's log, so several are tried.
 const PROBE_DISTANCES: [i64; 4] = [0, 1, 8 << 10, 1 << 20];
 
 pub(crate) enum RepairAction {
@@ -89,8 +89,8 @@ async fn elected_members(config: &BrokerConfig, peers: &dyn Peers) -> Option<Vec
     answers.into_iter().find_map(Result::ok)
 }
 
-/// For a set with configured roles: the addresses in the routes, or `None` if the routes are incomplete. A slave's
-/// routes are complete if they list its master, and a master's if they list all slaves that were in sync.
+/// For a set with configured roles: the addresses in the routes, or `None` if the routes are incomplete. A slave needs
+/// its master to be listed, and a master needs all slaves that were in sync.
 fn configured_members(
     config: &BrokerConfig,
     store: &Store,
@@ -99,11 +99,11 @@ fn configured_members(
     let is_complete = if config.is_slave() {
         routes.contains_key(&MASTER_ID)
     } else {
-        // The name servers may still list this master from before its start.
+        // The name servers may still list this master from its previous run.
         routes.remove(&MASTER_ID);
         let in_sync = store.log_store().epochs()?.in_sync;
-        // The saved in-sync set may name a former master by its old id 0. That member's id as a slave is unknown, so
-        // only the number of routes can show that this member is back.
+        // The saved in-sync set may name a former master by its old id 0. Its id as a slave is unknown, so only the
+        // number of routes can show that it is back.
         let is_listed = |id: i64| id == MASTER_ID || routes.contains_key(&id);
         routes.len() >= in_sync.len().max(1)
             && in_sync.iter().all(|member| is_listed(member.broker_id))
@@ -165,8 +165,8 @@ impl<'a> RepairSources<'a> {
     /// that they have none, or if `skipDamagedRecords` is set; until then, waits.
     pub(crate) async fn decide(&mut self, part: &DamagedPart) -> RepairAction {
         let damaged_range = part.log_range();
-        // Try the local log first: a read error may have been transient, or the broker wrote a repaired copy before it
-        // restarted.
+        // Try the local log first: a read error may have been transient, or the broker may have written a repaired copy
+        // before it restarted.
         if let Some(local) = may_block(|| local_intact_copy(self.store, &damaged_range)) {
             return RepairAction::Copy(local);
         }
@@ -263,8 +263,8 @@ impl<'a> RepairSources<'a> {
         let Some(mut run) = may_block(|| first_intact_run(&bytes, start, log.file_size())) else {
             return Ok(None);
         };
-        // If the part lies beyond the local log's end, the patch is appended to the log. Then include any damaged bytes
-        // before the intact records: recovery can skip a damaged record, but not an unwritten gap.
+        // A patch beyond the local log's end is appended, so it must include any damaged bytes before the intact
+        // records. Recovery can skip a damaged record, but not an unwritten gap.
         if part.start >= log.max_offset().get() {
             run.start = 0;
         }
@@ -295,16 +295,16 @@ impl<'a> RepairSources<'a> {
                 return Ok(part.end);
             }
         }
-        // The logs may diverge within the part, where only their epochs can show it. Use the epochs unless the part
-        // extends beyond the local log's end, since the local epochs do not cover those records.
+        // The logs may diverge within the part, which only their epochs can show. The local epochs do not cover records
+        // beyond the local log's end.
         if part.end <= local_end.get() {
             let remote_log = (&remote.epochs[..], PhysicalOffset(remote.range.end));
             if let Some(point) = common_point((&epochs_of(self.store), local_end), remote_log) {
                 return Ok(point.get());
             }
         }
-        // As a last resort, compare three ranges of bytes, in the hope that one is undamaged locally. The ranges are
-        // the bytes before the part (if the part ends the log), the part's head, and the rest of the part.
+        // As a last resort, compare the bytes in and before the part, in the hope that one of these ranges is undamaged
+        // locally.
         let before = is_tail.then(|| part.start - HEAD_LEN..part.start);
         let head = head_at(part.start);
         let rest = head.end..part.end.min(part.start + LONGEST_LOG_READ);
@@ -313,7 +313,6 @@ impl<'a> RepairSources<'a> {
         Ok(if is_same_log { part.end } else { part.start })
     }
 
-    /// Whether the member's log equals the local one in at least one of the ranges `probes`.
     async fn has_equal_range(
         &self,
         address: &str,

@@ -4,8 +4,7 @@
 //! With `ASYNC_FLUSH`, a `SYNC_MASTER` acknowledges messages once its slaves have them, so a power cut can remove
 //! acknowledged messages from its own log. If the master just went on, the slaves would truncate their logs to match.
 //! So at first the master neither accepts messages nor replicates. Each slave that connects makes an *offer*, a
-//! description of its log, and the master copies from the best one. The roles on that connection are reversed, so a
-//! `MasterLog` here describes a slave's log.
+//! `MasterLog` that describes the slave's log, and the master copies from the best one.
 //!
 //! With `minInSyncReplicas` above 1, the master waits until a slave of its last in-sync set connects. Otherwise it
 //! continues alone after a timeout.
@@ -37,7 +36,6 @@ const OFFER_WINDOW: Duration = Duration::from_secs(3);
 /// 5 s.
 const FIRST_OFFER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The state of a master's wait for offers, with the best offer so far and its connection.
 #[derive(Debug, Default)]
 pub(crate) struct RestoreOffers {
     best: Mutex<Option<(MasterLog, LogStream)>>,
@@ -47,8 +45,8 @@ pub(crate) struct RestoreOffers {
     awaited_since: OnceLock<Instant>,
 }
 
-/// Returns the sort key of an offer: its last epoch and its end offset. The epoch counts first, because a longer log of
-/// an older epoch ends with messages that were never acknowledged.
+/// The sort key of an offer is its last epoch and its end offset. The epoch counts first, because a longer log of an
+/// older epoch ends with messages that were never acknowledged.
 ///
 /// `local` has the master's epochs and the end of its log. Returns `None` unless the master's log is a proper prefix of
 /// the slave's.
@@ -61,8 +59,7 @@ fn rank_offer(local: (&[Epoch], PhysicalOffset), slave_log: &MasterLog) -> Optio
 }
 
 impl Replication {
-    /// Ends the wait for a restore if this master may work alone and no slave has made an offer in time. Blocks on disk
-    /// I/O.
+    /// Blocks on disk I/O.
     pub(crate) fn check_restore_timeout(&self) -> Result<(), StoreError> {
         if self.log.must_restore()
             && self
@@ -82,8 +79,8 @@ impl Replication {
         Ok(())
     }
 
-    /// Saves which slaves are in sync: after a power cut, only they are sure to have all acknowledged messages. Waits
-    /// for the disk.
+    /// Saves which slaves are in sync, because after a power cut only they are sure to have all acknowledged messages.
+    /// Blocks on disk I/O.
     pub(crate) fn save_in_sync_set(&self) -> Result<(), StoreError> {
         if self.role.uses_elections() || self.config.get().is_slave() || self.log.must_restore() {
             return Ok(());
@@ -166,7 +163,7 @@ impl Replication {
         blocking(move || store.log_store().begin_epoch(Beginning::Start)).await?;
         let new_end = self.store.log().max_offset().get();
         self.slaves.set_end_at_start(new_end);
-        // The copy loop always ends with an error. `SteppedDown` means success here: the slave has sent its whole log.
+        // `SteppedDown` means success here: the slave has sent its whole log.
         let CopyError::SteppedDown = ended else {
             return Err(ended);
         };
