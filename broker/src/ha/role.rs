@@ -36,7 +36,7 @@ use minimq_store::Beginning;
 use super::master::MasterAddresses;
 use super::role_files::AssignedRole;
 
-/// A master that has stepped down asks not to be elected for this long. A new election ends that time early.
+/// A master that has stepped down asks not to be elected for this long, or until the next election.
 const REELECTION_BACKOFF: Duration = Duration::from_secs(2);
 
 /// The master and the in-sync set, as the name servers have committed them through Raft.
@@ -54,7 +54,7 @@ pub(crate) struct CommittedSetState {
 pub(super) enum Phase {
     Following,
     /// This broker was elected, and waits until the lease that it granted the old master expires. `is_clean` is true if
-    /// this broker was in sync.
+    /// the election loses no acknowledged message.
     Elected {
         is_clean: bool,
     },
@@ -103,14 +103,15 @@ pub(crate) enum Event {
     },
 }
 
-/// Actions are executed in order. If an action fails, the broker restarts and finds its role as after a crash.
+/// Actions are executed in order. If an action fails, the broker restarts and determines its role as it would after a
+/// crash.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Action {
     /// Write the buffered metadata changes to the journal, then refuse messages and changes. Holds the successor's
     /// address, if known.
     BlockWrites(Option<String>),
     UnblockWrites,
-    /// Wait briefly until the slaves have the end of the log; then [`Event::Drained`].
+    /// Wait briefly until the slaves have the end of the log, then pass [`Event::Drained`].
     Drain,
     Save(AssignedRole),
     /// Become a slave without a master. This broker's former slaves are released from their leases.
@@ -126,7 +127,6 @@ pub(super) enum Action {
     NotifyPredecessor {
         epoch: i64,
     },
-    /// Apply the in-sync slaves that the name servers have committed.
     SetInSyncSlaves {
         version: i64,
         slaves: BTreeSet<i64>,
@@ -144,8 +144,8 @@ pub(super) struct RoleMachine {
     id: i64,
     uses_elections: bool,
     phase: Phase,
-    /// Identifies the change that gave this broker its role. It is the epoch of the election or, with configured roles,
-    /// the time of the promotion. It is 0 if there is none.
+    /// The epoch of the election that gave this broker its role or, with configured roles, the time of the promotion. 0
+    /// if there is none.
     term: i64,
     /// The newest epoch that this broker has seen, including before its last restart.
     newest_epoch: i64,
@@ -153,7 +153,8 @@ pub(super) struct RoleMachine {
     /// End of the lease granted to the master.
     lease_ends: Option<Duration>,
     declines_election_until: Duration,
-    /// Whether the log has everything that this broker has acknowledged. A power cut makes this false.
+    /// Whether the log has everything that this broker has acknowledged. False after a power cut, or with unrepaired
+    /// damage.
     is_intact: bool,
     /// Whether this broker has declined an election since its start, because its log is not intact.
     has_declined_for_loss: bool,
@@ -232,7 +233,7 @@ impl RoleMachine {
     }
 
     /// Ends the lease early, because the master has stopped accepting messages. No earlier master can rely on the
-    /// lease, since all of them had stopped before that master began.
+    /// lease, since all of them stopped before the last one began.
     pub(super) fn release_lease(&mut self) {
         self.lease_ends = None;
     }
@@ -252,7 +253,7 @@ impl RoleMachine {
         (self.should_apply(committed) && committed.epoch > self.term).then_some(committed.epoch)
     }
 
-    /// If `committed` replaces this master, returns an event that demotes it. Unlike `Event::Committed`, that event may
+    /// If `committed` replaces this master, returns an event that demotes it. Unlike `Event::Committed`, this event may
     /// be passed to `step` before the epoch is saved.
     pub(super) fn demotion_event(&self, committed: &CommittedSetState) -> Option<Event> {
         let epoch = self
@@ -279,7 +280,7 @@ impl RoleMachine {
     /// Whether `committed` is newer than the applied state, and does not elect this broker in an epoch that it has
     /// already used.
     fn should_apply(&self, committed: &CommittedSetState) -> bool {
-        // The state only goes forward, but name servers may answer with an older one.
+        // Name servers may answer with an older state.
         let is_newer =
             (committed.epoch, committed.version) > (self.committed.epoch, self.committed.version);
         // A broker that has restarted or stepped down since its election does not resume that epoch. Its reports then
@@ -290,7 +291,7 @@ impl RoleMachine {
         is_newer && !is_epoch_used
     }
 
-    /// An error says why a request of another broker is refused; nothing has changed then.
+    /// An error says why another broker's request is refused, and leaves the state unchanged.
     pub(super) fn step(
         &mut self,
         event: Event,
@@ -346,8 +347,8 @@ impl RoleMachine {
                 self.declines_election_until = now + REELECTION_BACKOFF;
                 vec![Action::Demote]
             }
-            // The new master would take a success to mean that the old master has stopped. A slave cannot promise that,
-            // so it refuses. The new master then waits until the lease that it granted has expired.
+            // Success would tell the new master that the old one has stopped, which a slave cannot promise. After this
+            // refusal, the new master waits until the lease that it granted has expired.
             (_, Event::Replaced { .. }) if !self.is_master() => {
                 return Err("this broker is a slave");
             }
@@ -378,15 +379,15 @@ impl RoleMachine {
 
     /// Whether this broker must decline its election, because the name servers may not know that it has lost messages.
     ///
-    /// A power cut can destroy messages that this broker has acknowledged (`is_intact` is false). The name servers may
-    /// then elect it because of a report from before the power cut, although another broker still has those messages.
+    /// A power cut can destroy messages that this broker has acknowledged. The name servers may then elect it on a
+    /// report from before the power cut, although another broker still has those messages.
     ///
-    /// If they knew of the loss, they would elect this broker only as a last resort, and make it the sole member of the
-    /// in-sync set. So it always declines if that set is larger. As the sole member it still declines once, because the
-    /// election may have been decided before the loss, and only committed later.
+    /// If the name servers knew of the loss, they would elect this broker only as a last resort, as the sole member of
+    /// the in-sync set. So the broker always declines if that set is larger. As the sole member it still declines once,
+    /// because the election may have been decided before the loss and committed after it.
     fn is_elected_on_stale_heartbeat(&self, committed: &CommittedSetState) -> bool {
-        // A sole member need not decline epoch 1, because nothing was acknowledged before it. Nor need it decline if
-        // the epoch's number has jumped to a new generation, which shows that an operator has accepted a loss.
+        // A sole member need not decline epoch 1, because nothing was acknowledged before it. Nor need it decline a new
+        // generation, because an operator has then accepted a loss.
         let known_epoch = self.committed.epoch;
         let is_forced = known_epoch > 0 && generation(committed.epoch) > generation(known_epoch);
         let may_predate_loss = !self.has_declined_for_loss && committed.epoch > 1 && !is_forced;
@@ -399,7 +400,7 @@ impl RoleMachine {
             && self.phase == Phase::Following
             && self.is_elected_on_stale_heartbeat(&committed)
         {
-            // Decline by reporting no epoch. The name servers then elect again, knowing of the data loss.
+            // Decline by reporting no epoch. The name servers then elect again, knowing of the loss.
             self.has_declined_for_loss = true;
             self.term = 0;
             self.newest_epoch = self.newest_epoch.max(committed.epoch);
@@ -422,7 +423,7 @@ impl RoleMachine {
                 slaves,
             });
             if self.phase == Phase::Following {
-                // The election is clean, and loses no acknowledged message, in three cases:
+                // The election is clean in three cases:
                 // * It is the set's first election.
                 // * The new in-sync set has other members. After an unclean election, the master is its only member.
                 // * This broker was in the previous in-sync set, and has lost nothing.

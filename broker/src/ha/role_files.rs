@@ -69,7 +69,7 @@ pub(crate) struct AssignedRole {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ReplacedMaster {
-    /// Where clients reach it.
+    /// Its address for clients.
     pub(super) address: String,
     /// Its `brokerId` as a slave.
     pub(super) id: i64,
@@ -151,7 +151,7 @@ fn read_set_name(path: &Path) -> Option<String> {
 struct LastMaster {
     /// The slave inherits this `brokerRole` when it is promoted.
     role: Option<BrokerRole>,
-    /// Where clients reach it.
+    /// The master's address for clients.
     address: Option<String>,
 }
 
@@ -174,7 +174,7 @@ pub(crate) struct RoleFiles {
     assigned: Mutex<Option<AssignedRole>>,
     last_master: Mutex<LastMaster>,
     master_path: PathBuf,
-    /// The file that names the store's broker set. It is written at most once after a start.
+    /// The file is written at most once after a start.
     set_path: PathBuf,
     set_name_saved: Once,
 }
@@ -183,7 +183,7 @@ impl RoleFiles {
     /// Loads the assigned role, if any. The role file is deleted if the name servers elect the master, or if `config`
     /// already has that role.
     ///
-    /// So call this before the assigned role is applied to `config`, or it deletes a file that is still needed.
+    /// Call this before the assigned role is applied to `config`, or it deletes a file that is still needed.
     ///
     /// # Errors
     /// When the file is unreadable or invalid, or the store belongs to another set.
@@ -240,8 +240,7 @@ impl RoleFiles {
         Ok(files)
     }
 
-    /// Whether quick failover applies to this broker as master. Such a master gets short leases, and may be replaced as
-    /// soon as it is suspected of failing.
+    /// Whether this broker, as master, gets short leases and may be replaced as soon as it is suspected of failing.
     ///
     /// That is safe only for a `SYNC_MASTER` with `minInSyncReplicas` above 1. Wrongly replacing an `ASYNC_MASTER`
     /// would lose messages. And with a minimum of 1, quickly dropping a slave could leave a single copy of the log.
@@ -256,7 +255,7 @@ impl RoleFiles {
     /// Saves a role.
     ///
     /// # Errors
-    /// When the file cannot be written; then nothing has changed.
+    /// When the file cannot be written. The role is then unchanged.
     pub(super) fn assign(&self, assigned: AssignedRole) -> Result<(), RoleError> {
         self.save(&mut self.assigned.lock(), assigned)
     }
@@ -293,7 +292,6 @@ impl RoleFiles {
         Ok(())
     }
 
-    /// The master to follow at startup: the one in the assigned role, or else the one at `haMasterAddress`.
     pub(crate) fn master(&self, configured: Option<String>) -> Master {
         let assigned_master = self.assigned().and_then(|assigned| assigned.master);
         assigned_master.map_or_else(|| Master::new(configured), Master::with_addresses)
@@ -346,7 +344,7 @@ impl RoleFiles {
     }
 
     /// The `brokerRole` after a promotion. It is the first of these that is not `SLAVE`: the configured role, the
-    /// assigned role, and the last master's role.
+    /// assigned role, the last master's role, and `ASYNC_MASTER`.
     pub(super) fn role_as_master(&self) -> BrokerRole {
         let assigned = self
             .assigned()
@@ -362,7 +360,6 @@ impl RoleFiles {
         master.unwrap_or(BrokerRole::AsyncMaster)
     }
 
-    /// Whether the name servers may elect this broker. A configured `brokerRole=SLAVE` forbids that.
     pub(super) fn is_electable(&self) -> bool {
         self.configured.0 != BrokerRole::Slave
     }

@@ -11,7 +11,6 @@ use crate::log::slaves::Flow;
 
 use super::Replication;
 
-/// How far a slave has copied its master's log.
 #[derive(Debug, Default)]
 pub(super) struct Progress(Mutex<CopyState>);
 
@@ -28,8 +27,7 @@ struct CopyState {
     throughput: Flow,
     /// Where the master's log ended when the slave connected. `None` while the master is unreachable.
     end_at_connect: Option<i64>,
-    /// Since when this slave has been behind: every piece of the log received since then has suggested that more
-    /// follows. `None` once the slave has caught up.
+    /// Since when every chunk from the master has suggested that more follows. `None` once the slave has caught up.
     backlog_since: Option<Instant>,
 }
 
@@ -101,8 +99,8 @@ impl Replication {
         let limit = Duration::from_millis(config.store.ha_max_time_slave_not_catchup);
         let received_at = self.master.progress.0.lock().received_at;
         let is_silent = received_at.is_none_or(|at| at.elapsed() > limit);
-        // This slave has a machine fault, and has left the in-sync set. Its master does not wait for it then, even if
-        // it keeps up.
+        // A master does not wait for a slave that has left the in-sync set because of a machine fault, even if the
+        // slave keeps up.
         let is_excluded =
             self.machine_fault().is_some() && !self.role.in_sync().contains(&self.identity.id);
         is_silent
@@ -119,7 +117,7 @@ impl Replication {
         }
         let lease = self.slaves.lease();
         let received_at = self.master.progress.0.lock().received_at;
-        // A slave that needs an operator has reached its master, but copies nothing.
+        // A slave that needs an operator counts too: it has reached its master, although it copies nothing.
         received_at.is_some_and(|at| at.elapsed() < lease)
             || self.master.needs_operator.load(Ordering::Relaxed)
     }

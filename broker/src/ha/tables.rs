@@ -9,9 +9,9 @@
 //!
 //! * The log may have messages of a topic that the tables lack. `add_missing_topics` gives that topic default settings.
 //! * A consumer offset may lie beyond the end of its queue. `lower_offsets_beyond_ends` sets it back.
-//! * The master's progress through its delayed and half messages (its *delay and transaction offsets*) may count a
-//!   message as delivered, although this slave's log lacks the delivery. So these offsets are applied only once this
-//!   log has reached the end of the master's.
+//! * The master's *delay and transaction offsets*, its progress through delayed and half messages, may count a message
+//!   as delivered although this slave's log lacks the delivery. So they are applied only once this log has reached the
+//!   end of the master's.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -60,7 +60,6 @@ type TableResult<T> = Result<T, TableError>;
 
 impl Replication {
     pub(super) async fn copy_tables(self: &Arc<Self>) -> Infallible {
-        // Of several failures in a row, only the first is logged.
         let mut failed = false;
         loop {
             let _ = self
@@ -83,8 +82,8 @@ impl Replication {
             let unreached_end = copied.ok().flatten();
             let topic_count = self.store.queues().topic_count();
             let started = Instant::now();
-            // The next round starts early after a failure, once the skipped offsets can be applied, or when a new topic
-            // has messages. Those cannot be consumed here before the topic is copied.
+            // Start the next round early if a new topic has messages, because they cannot be consumed here until the
+            // topic is copied.
             loop {
                 tokio::time::sleep(POLL_INTERVAL).await;
                 let has_new_topic = self.store.queues().topic_count() > topic_count;
@@ -101,7 +100,7 @@ impl Replication {
     }
 
     /// Adds default settings for each topic that has messages here but is not in the topic table. The topic then stays
-    /// usable if this slave becomes master before it could copy the real settings.
+    /// usable if this slave becomes master before it has copied the real settings.
     fn add_missing_topics(&self) {
         // Take the queue counts from the log, not from the consume queues, which lack the messages that are not yet
         // visible to consumers.
@@ -139,9 +138,9 @@ impl Replication {
     /// Lowers consumer offsets that lie beyond the ends of their queues. Their groups would otherwise skip the next
     /// messages.
     pub(super) fn lower_offsets_beyond_ends(&self) {
-        // A polled offset may simply be ahead of the replicated log, so it goes to the queue's end. An offset from the
-        // journal cannot be ahead of the log. Its queue must have restarted at 0, as earlier releases did once all its
-        // messages were deleted. So that offset goes to the queue's first message.
+        // A polled offset may simply be ahead of the replicated log, so it moves to the queue's end. An offset from the
+        // journal cannot be ahead of the log, so its queue must have restarted at 0, and it moves to the queue's first
+        // message. Earlier releases restarted a queue once all its messages were deleted.
         let numbering_restarted = self.log.journal.is_source_of_tables();
         let log_store = self.store.log_store();
         let reader = self.store.reader();
@@ -192,9 +191,9 @@ impl Replication {
         }
         let role = self.copy_role(&master).await;
         let (topics, groups, offsets, delays) = self.fetch_tables(&master).await;
-        // The master advances a delay or transaction offset after appending the message to its real topic. If this
-        // slave applied the offset without having that record, and then became master, the message would never be
-        // delivered. So wait for the log first.
+        // Wait for the log first. The master advances a delay or transaction offset after appending the message to its
+        // real topic. If this slave applied the offset without that record, and then became master, the message would
+        // never be delivered.
         let unreached_end = self.wait_for_master_end(&master).await;
         let has_master_log = unreached_end.is_none();
         let offsets = offsets.and_then(|answer| self.apply_offsets(&answer, has_master_log));
@@ -214,8 +213,8 @@ impl Replication {
         Ok(unreached_end)
     }
 
-    /// Fetches all four tables, but applies only the topics and the groups. The consumer offsets and delay offsets are
-    /// returned raw, so that the caller can first wait for the log.
+    /// Applies the topics and the groups. Returns the consumer offsets and delay offsets unapplied, so that the caller
+    /// can first wait for the log.
     async fn fetch_tables(
         self: &Arc<Self>,
         master: &str,
@@ -304,8 +303,8 @@ impl Replication {
         if version == local_version {
             return Ok(());
         }
-        // Delete the queues of topics that the master no longer lists, but only if the table's version has risen. A
-        // master that lost its table counts versions from 0 again, and has not deleted the missing topics.
+        // Delete queues only if the table's version has risen. A master that has lost its table counts versions from 0
+        // again, and has not deleted the missing topics.
         if version.counter > local_version.counter {
             let deleted = local_topics.iter().map(|topic| &topic.topic_name);
             // No master deletes a system topic, but RocketMQ does not list the topic of half messages.
@@ -352,8 +351,7 @@ impl Replication {
         Ok(())
     }
 
-    /// Applies the master's consumer offsets. Unless this slave has the master's whole log (`has_master_log`), it keeps
-    /// its local offsets for the internal group that tracks transaction checks.
+    /// Unless `has_master_log` is set, keeps the local offsets of the internal group that tracks transaction checks.
     fn apply_offsets(&self, answer: &[u8], has_master_log: bool) -> Result<(), TableError> {
         let mut table = ConsumerOffsetWrapper::from_json(answer)?;
         if !has_master_log {

@@ -1,6 +1,6 @@
-//! Changes a running broker between master and slave, by executing the actions of the role state machine. Nothing else
-//! changes the role: only this file makes the store refuse writes because of the role, and sets `brokerRole` and
-//! `brokerId` in the running configuration.
+//! Changes a running broker between master and slave, by executing the actions of the role state machine. Only this
+//! file sets `brokerRole` and `brokerId` in the running configuration, or makes the store refuse writes because of the
+//! role.
 //!
 //! The usual sequences of actions are:
 //!
@@ -38,14 +38,13 @@ use super::{Replication, blocking};
 
 const PREDECESSOR_TIMEOUT: Duration = Duration::from_secs(1);
 /// The default of `haMaxTimeSlaveNotCatchup` in an elected set with no `brokerRole` configured. Such a master accepts
-/// sends even without a slave, so a lost slave should leave the in-sync set before the sends that wait for it time out.
-/// They do so after 3 s, at the broker and in RocketMQ's clients.
+/// sends even without a slave, so a lost slave should leave the in-sync set before waiting sends time out. Their
+/// timeout is 3 s, both at the broker and in RocketMQ's clients.
 const MAX_LAG_WITHOUT_ROLE_MS: u64 = 2000;
 /// The defaults with `quickFailover`.
 const QUICK_MAX_LAG_MS: u64 = 1500;
 const QUICK_HEARTBEAT_MS: u64 = 250;
 
-/// This broker's role as master or slave: the state machine, its files and its pending events.
 #[derive(Debug)]
 pub(crate) struct Role {
     pub(super) machine: Mutex<RoleMachine>,
@@ -74,7 +73,7 @@ pub(crate) struct Role {
 }
 
 impl Role {
-    /// To be called before the store opens.
+    /// Must be called before the store opens.
     pub(crate) fn apply_initial_role(files: &RoleFiles, config: &Config<BrokerConfig>) {
         let uses_elections = config.get().store.enable_controller_mode;
         let id = config.get().broker.broker_id;
@@ -200,7 +199,7 @@ impl Role {
     pub(crate) fn declare_deployment(&self, deployment: Deployment) {
         self.deployment.get_or_init(|| deployment);
         // A starting broker normally waits out a lease, in case it granted one just before it stopped. The only broker
-        // of a set has had no master to grant one to, so it need not wait.
+        // of a set has never granted one, so it need not wait.
         if self.is_lone_node() && !self.is_known() {
             self.release_lease();
         }
@@ -254,7 +253,7 @@ impl Replication {
         }
     }
 
-    /// Handles an event that may change the role. The future must not be cancelled.
+    /// The future must not be cancelled.
     pub(crate) async fn change_role(self: &Arc<Self>, event: Event) -> Result<(), Refusal> {
         let _one_at_a_time = self.role.transition_lock.lock().await;
         if let Event::Committed(committed) = &event {
@@ -264,9 +263,8 @@ impl Replication {
             if let Some(replacement) = replacement {
                 self.apply_event(replacement).await?;
             }
-            // The state machine must know whether this broker has lost acknowledged records, because it may then
-            // decline being elected. A new epoch is saved first, so that the broker cannot begin it again after a
-            // restart.
+            // A broker that has lost acknowledged records may have to decline its election, so the state machine must
+            // know of any loss.
             let epochs = self.store.log_store().epochs();
             let is_intact = epochs.is_none_or(|epoch_state| epoch_state.intact)
                 && self.log.unrepaired_damage().is_none();
@@ -283,8 +281,6 @@ impl Replication {
         self.apply_event(event).await
     }
 
-    /// Passes an event to the state machine, and executes the resulting actions. After a `Drain`, it passes the event
-    /// `Drained` too. A failed action restarts the broker.
     async fn apply_event(self: &Arc<Self>, event: Event) -> Result<(), Refusal> {
         let mut next = Some(event);
         while let Some(event) = next.take() {
@@ -375,7 +371,7 @@ impl Replication {
         }));
     }
 
-    /// Makes this broker a slave. It begins to copy once it knows the new master's addresses.
+    /// The broker begins to copy once it knows the new master's addresses.
     async fn demote(self: &Arc<Self>) {
         self.role.is_known.send_replace(false);
         if !self.config.get().is_slave() {
@@ -406,8 +402,7 @@ impl Replication {
         self.role.is_known.send_replace(true);
     }
 
-    /// Notifies the old master of the election if its lease still runs. If the old master confirms that it has stopped,
-    /// this broker need not wait for the lease to expire.
+    /// If the old master confirms that it has stopped, this broker need not wait for its lease to expire.
     async fn notify_predecessor(&self, epoch: i64) {
         tracing::info!(
             "this broker was elected master of {} in epoch {epoch}",
@@ -426,7 +421,7 @@ impl Replication {
         }
     }
 
-    /// Makes this broker master. `is_clean` says that it has the old master's whole log.
+    /// `is_clean` says that this broker has the old master's whole log.
     async fn lead(self: &Arc<Self>, is_clean: bool) -> Result<(), Refusal> {
         let replication = self.clone();
         let log_end = self.log.end();
@@ -489,14 +484,13 @@ impl Replication {
         Ok(())
     }
 
-    /// Does the journal's periodic maintenance, on a master or a slave. Blocks on disk I/O.
+    /// Runs on both masters and slaves. Blocks on disk I/O.
     pub(crate) fn maintain_journal(&self) -> Result<(), Refusal> {
         self.lead_journal_if_master()?;
         self.log
             .maintain(|writer| self.metadata.add_system_items(writer))
     }
 
-    /// Makes the journal of a master writable, unless the master still has to restore its log from a slave.
     fn lead_journal_if_master(&self) -> Result<(), StoreError> {
         if self.config.get().is_slave()
             || self.log.must_restore()
@@ -534,15 +528,15 @@ impl Replication {
             .journal
             .become_master(self.log.expiry_clock.last_lock_renewal_ms())?;
         self.continue_numbering(self.log.tables());
-        // A log that may have lost its end forks here, unless it has grown since the broker started. In that case
-        // another member has supplied the lost end.
+        // Record a fork if the log may have lost its end. If the log has grown since the broker started, another member
+        // has supplied that end, and there is no fork.
         let recovered_end = self.store.log_store().report().end.get();
         if may_have_lost_its_end(&self.store) && !is_empty && self.log.end() == recovered_end {
             self.positions.record_fork();
         }
-        // Consumer offsets may lie beyond the ends of their queues in two cases. They may come from a file that is
-        // newer than the log. Or an earlier release has restarted the numbering of a queue whose messages were all
-        // deleted with old log files.
+        // Consumer offsets may lie beyond the ends of their queues if they come from a file that is newer than the log.
+        // They may also do so if an earlier release restarted a queue at 0, after all its messages were deleted with
+        // old log files.
         if has_offsets_from_file || self.store.log().min_offset().get() > 0 {
             self.lower_offsets_beyond_ends();
         }
@@ -558,9 +552,9 @@ impl Replication {
         Ok(())
     }
 
-    /// Raises the next offset of each delay, transaction and timer queue to the offset up to which the tables count it
-    /// as processed. The copied log may have no message of such a queue. New messages would then be numbered from 0,
-    /// and count as already processed.
+    /// Raises the next offset of each delay, transaction and timer queue to the progress that the tables record. The
+    /// copied log may have no message of such a queue. New messages would then be numbered from 0, and count as already
+    /// processed.
     fn continue_numbering(&self, tables: &Tables) {
         let levels = tables.delay.to_wrapper().offset_table.into_iter();
         let levels = levels.map(|(level, next)| (SCHEDULE_TOPIC, level.saturating_sub(1), next));

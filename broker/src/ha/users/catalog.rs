@@ -21,8 +21,8 @@ impl ReplicatedUsers {
         self.state.lock().applied_from_catalog.ptr_eq(&active)
     }
 
-    /// Activates the catalog's users, except for passwords that an operator has edited in `users.json`. Those are kept
-    /// until the broker has submitted them to the catalog. Blocks on disk I/O.
+    /// Activates the catalog's users, but keeps passwords that were edited in `users.json` until the broker has
+    /// submitted them to the catalog. Blocks on disk I/O.
     pub(crate) fn apply_catalog(&self, catalog: &Content) -> Result<(), String> {
         let mut state = self.state.lock();
         // Load any edit of `users.json`.
@@ -59,7 +59,6 @@ impl ReplicatedUsers {
             || !local_users.has_same_users(&users)
             || local_users.are_edited() != has_edited_passwords
         {
-            // Save a copy of `users.json` first if it may have changes that the catalog never had.
             if self.may_have_local_changes(&local_users, &users, catalog)
                 && let Err(error) = self.files.quarantine(&users)
             {
@@ -79,15 +78,13 @@ impl ReplicatedUsers {
             state.applied_from_catalog = Arc::downgrade(&active);
         }
         drop(state);
-        // Called for its side effect: it saves a revision number for the users. If `users.json` is missing at a later
-        // start, that number keeps the broker from creating the initial users of its configuration again.
+        // `snapshot` saves a revision number for the users. If `users.json` is missing at a later start, that number
+        // keeps the broker from creating the initial users of its configuration again.
         self.snapshot();
         decode_error.map_or(Ok(()), Err)
     }
 
     /// Whether replacing the `local` users of `users.json` with `new` could lose changes that the catalog never had.
-    /// That is so if the file is invalid, or if it was edited and differs from `new`. It is also so if the file is not
-    /// from this catalog, and has operator-created users that `new` lacks.
     fn may_have_local_changes(&self, local: &Users, new: &Users, catalog: &Content) -> bool {
         let is_not_from_catalog = local.revision_in(&catalog.version.id).is_none();
         self.control.trouble().is_some()
