@@ -1,5 +1,4 @@
-//! The `Broker` struct, which holds all services of a running broker and their shared state. `assembly` builds it, and
-//! the handlers in `requests` call its services. The services themselves do not depend on `Broker`.
+//! The `Broker` struct, which holds all services of a running broker and their shared state. `assembly` builds it.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -102,7 +101,6 @@ pub struct Broker {
     /// SQL filters registered by heartbeats.
     #[doc(hidden)]
     pub registered_filters: Arc<RegisteredFilters>,
-    /// The table of deployed filters and their attachments.
     pub(crate) deployed: Arc<DeployedFilterTable>,
     /// Chooses which producer gets the check of a transaction.
     #[doc(hidden)]

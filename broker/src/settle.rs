@@ -1,5 +1,4 @@
-//! `Broker::settle` waits until the broker's pending background work is done, so that a caller such as a test sees all
-//! effects of earlier requests.
+//! Waits for the broker's background work, so that a caller such as a test sees all effects of earlier requests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,8 +40,8 @@ impl Broker {
         self.stopping.run_until_cancelled(work).await;
     }
 
-    /// Waits until the records now in the commit log are dispatched and in the key index. Records beyond the dispatch
-    /// limit still await a flush or replication, and are not waited for.
+    /// Waits until the records now in the commit log are dispatched and indexed, except those beyond the dispatch
+    /// limit, which still await a flush or replication.
     async fn wait_for_dispatch_and_index(self: &Arc<Self>) {
         let broker = self.clone();
         let waiting = tokio::task::spawn_blocking(move || {

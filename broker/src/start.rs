@@ -1,5 +1,4 @@
-//! Starts and stops a broker: opens the store, binds the sockets, and starts the background tasks. Stopping is the
-//! reverse.
+//! Starts and stops a broker.
 
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -28,7 +27,7 @@ use crate::{archiver, ha, metrics, start_check};
 /// How long in-flight requests may take when the broker stops.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long sends may still wait for a slave while the broker stops. The server then gives a producer 2 s to read its
-/// last answers. Both times together must stay below `DRAIN_TIMEOUT`, or the connection is closed by force.
+/// last answers. The sum must stay below `DRAIN_TIMEOUT`, or the connection is closed by force.
 const SLAVE_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a master waits for the catalog before it first registers its topics.
 const CATALOG_TIMEOUT: Duration = Duration::from_secs(2);
@@ -213,14 +212,14 @@ async fn open_store(
 }
 
 async fn prepare_to_serve(broker: &Arc<Broker>, addrs: &[SocketAddr]) {
-    // The server does not listen on `addrs` yet. If another broker on this machine uses one of their ports for
-    // replication, ask it to release that port.
+    // Another broker on this machine may use a port of `addrs` for replication. Ask it to release the port before the
+    // server listens.
     for addr in addrs {
         ha::port::request_release(*addr).await;
     }
     let journal_broker = broker.clone();
-    // A master opens its journal and adds the system topics and groups. On failure, the periodic journal task reports
-    // and retries that.
+    // A master opens its journal and adds the system topics and groups. The periodic journal task reports a failure,
+    // and retries.
     let _ =
         tokio::task::spawn_blocking(move || journal_broker.replication.maintain_journal()).await;
 }
@@ -245,8 +244,8 @@ async fn wait_for_cluster(broker: &Broker) {
         broker.catalog.wait_until_caught_up(CATALOG_TIMEOUT).await;
     }
     broker.registrar.wait_for_first_registration().await;
-    // Wait briefly to learn from the other masters which consumer groups already exist. Until then, this broker cannot
-    // tell a new group from an existing one, and would start every group at the first message.
+    // Until the other masters have said which consumer groups exist, this broker cannot recognise a new group, and
+    // starts every group at the first message.
     let registered = broker.registration.registered.get();
     broker
         .positions

@@ -82,8 +82,8 @@ pub(crate) fn refuse_dledger(settings: &BrokerConfig) -> Result<(), StartError> 
                 .is_some_and(|name| name.to_string_lossy().starts_with("dledger-"))
         })
         .chain(configured_folders.map(|folder| PathBuf::from(folder.trim())));
-    // Refuse if a DLedger folder has data, unless mini-MQ has run on this store before. The file `queues` proves such a
-    // run, because RocketMQ never writes it.
+    // Accept a store on which mini-MQ has run before. The file `queues` proves such a run, because RocketMQ never
+    // writes it.
     match dledger_folders
         .find(|folder| has_file(folder))
         .filter(|_| !root.join("queues").exists())

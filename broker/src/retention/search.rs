@@ -55,8 +55,7 @@ impl Retention {
         // the future does not protect a message.
         let unexpired = time_ms..=self.clock.now_ms();
         let mut expired_ranges = Vec::new();
-        // Phase 1: find each queue's expired prefix, and lower the log offset `below` to the earliest message that any
-        // queue keeps.
+        // Phase 1: find each queue's expired prefix, and lower `below` to the earliest message that any queue keeps.
         for queue in self.store.queues().of_topic(topic) {
             let id = queue.queue_id();
             let start = self.queue_start(topic, id);
@@ -64,7 +63,7 @@ impl Retention {
             let mut first_kept = self.message_from(topic, id, start)?;
             if first_kept.as_ref().is_some_and(is_expired) {
                 // Binary-search for the end of the expired prefix. Then move that end back to any earlier message that
-                // must be kept, judging messages first by their store times and then by their corrected times.
+                // must be kept, first by store times and then by corrected times.
                 end = self
                     .positions
                     .first_offset_at_or_after(topic, id, time_ms)?;
@@ -79,7 +78,7 @@ impl Retention {
             below = first_kept.map_or(below, |kept| below.min(kept.physical_offset()));
         }
         // `first_unexpired` has read only local messages. In the archive, keep everything from the first segment whose
-        // newest message has not expired. A segment covers the log offsets `from..to`.
+        // newest message has not expired.
         if let Some(unexpired_segment) = segments
             .iter()
             .find(|segment| segment.to <= below && unexpired.contains(&segment.last_ms))
@@ -116,7 +115,7 @@ impl Retention {
 
     /// The first of `offsets` whose store time is in `unexpired`, or `offsets.end`. Walks from the start in growing
     /// steps, and so needs no sorted times. It can miss a run of unexpired messages only if that run is much shorter
-    /// than the run of expired messages before it.
+    /// than the expired run before it.
     fn first_unexpired(
         &self,
         topic: &str,

@@ -9,9 +9,9 @@ pub struct BloomParameters {
 }
 
 impl BloomParameters {
-    /// Sizes the bloom filter for a false-positive `error_rate` in percent (1..=99, setting
-    /// `maxErrorRateOfBloomFilter`) and an `expected` number of names (at least 1, setting
-    /// `expectConsumerNumUseFilter`). `None` if an argument is out of range, or the filter would be too large.
+    /// Sizes the bloom filter for a false-positive `error_rate` in percent (1..=99, `maxErrorRateOfBloomFilter`) and an
+    /// `expected` number of names (at least 1, `expectConsumerNumUseFilter`). `None` if an argument is out of range, or
+    /// the filter would be too large.
     pub fn new(error_rate: i32, expected: i32) -> Option<Self> {
         if !(1..100).contains(&error_rate) || expected < 1 {
             return None;
@@ -40,7 +40,7 @@ impl BloomParameters {
         self.m
     }
 
-    /// The bit positions of `name` (a filter's name is `GROUP#TOPIC`), in the order RocketMQ computes them.
+    /// The bit positions of `name`, in the order in which RocketMQ computes them.
     pub fn positions(&self, name: &str) -> Vec<u32> {
         let hash = murmur3_low64(name.as_bytes());
         let h1 = hash as u32 as i32;

@@ -1,6 +1,5 @@
-//! Decides which messages the store returns for a pull, by the pull's tag filter or SQL filter ("selector").
-//! Corresponds to `ExpressionMessageFilter` of RocketMQ 4.9.8, including the filtering of retry topics
-//! (`filterSupportRetry`).
+//! Decides which messages the store returns for a pull, by its tag or SQL filter. Corresponds to
+//! `ExpressionMessageFilter` of RocketMQ 4.9.8, including the filtering of retry topics (`filterSupportRetry`).
 
 use minimq_protocol::message::RecordRef;
 use minimq_protocol::name;
@@ -41,16 +40,16 @@ impl<'f> PullMatcher<'f> {
         self
     }
 
-    /// If `topic` is a retry topic, each message is tested with the filter that the group has registered for that
-    /// message's original topic.
+    /// If `topic` is a retry topic, tests each message with the filter that the group has registered for the message's
+    /// original topic.
     #[must_use]
     pub fn with_retry(mut self, registered: &'f RegisteredFilters, topic: &'f str) -> Self {
         self.retry_filters = name::group_of_retry_topic(topic).map(|group| (registered, group));
         self
     }
 
-    /// Whether the stored bits that this matcher uses, if any, still belong to the group's registered filter. If not, a
-    /// read with this matcher may have skipped matching messages, and its result must be discarded.
+    /// Whether the matcher's stored bits, if any, still belong to the group's registered filter. If not, a read may
+    /// have skipped matching messages, and its result must be discarded.
     #[must_use]
     pub fn holds(&self, registered: &RegisteredFilters, topic: &str, group: &str) -> bool {
         let (Some(bits), PullFilter::Sql(selector)) = (&self.bits, self.filter) else {

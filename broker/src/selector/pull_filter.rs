@@ -1,5 +1,4 @@
-//! Compiles a subscription's expression into a `PullFilter`: a list of tag hashes, or an SQL92 selector. Compiled
-//! selectors are cached.
+//! Compiles a subscription's expression into a `PullFilter`.
 
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
@@ -49,8 +48,8 @@ impl PullFilter {
     }
 }
 
-/// Compiles a tag or SQL92 expression. `class_filter` means that a separate filter server does the filtering
-/// (RocketMQ's class filter mode), so the broker passes all messages.
+/// Compiles a tag or SQL92 expression. With `class_filter` (RocketMQ's class filter mode), a filter server does the
+/// filtering, so the broker passes all messages.
 ///
 /// # Errors
 /// The expression is invalid.

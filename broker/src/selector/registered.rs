@@ -1,10 +1,10 @@
 //! The SQL filters that consumer groups register by heartbeat (`ConsumerFilterManager` of RocketMQ 4.9.8). They are
 //! saved in `consumerFilter.json`, and replicated through the journal.
 //!
-//! A filter that matches a message sets some of the message's stored bits. Which bits it sets depends only on group and
-//! topic, not on the expression. If a message was dispatched before the filter was registered, those bits are unset or
-//! were set by the group's previous filter, and a pull could wrongly skip the message. So pulls ignore the bits of
-//! messages stored up to the filter's `bits_valid_after_ms`.
+//! A filter's bit positions depend only on group and topic, not on the expression. In a message that was dispatched
+//! before the filter was registered, those bits are unset or belong to the group's previous filter, so a pull could
+//! wrongly skip the message. Pulls therefore ignore the bits of messages stored up to the filter's
+//! `bits_valid_after_ms`.
 //!
 //! A filter that no consumer uses is *dead*. Its bits are still computed, so that a heartbeat can revive it. After a
 //! while, `save` removes it.
@@ -34,8 +34,8 @@ use super::stored_bits::StoredBits;
 
 /// At startup, the filters that were in use are marked as having died this long ago, as in RocketMQ.
 const DEAD_BEFORE_START_MS: i64 = 30_000;
-/// Memory limit for all filters. It is needed because filters outlive their consumers, and are written out with each
-/// snapshot of the metadata. A filter beyond the limit still works, but without stored bits.
+/// Filters need a memory limit because they outlive their consumers, and are written out with each snapshot. A filter
+/// beyond the limit still works, but without stored bits.
 const MAX_TOTAL_BYTES: usize = 128 << 20;
 /// Approximate memory of a filter, excluding its selector.
 const ENTRY_BYTES: usize = 1 << 10;
@@ -44,7 +44,6 @@ const ENTRY_BYTES: usize = 1 << 10;
 struct Registered {
     data: ConsumerFilterData,
     selector: Arc<Selector>,
-    /// The bloom bits that are set for a message that this filter matches.
     bit_positions: Arc<[u32]>,
     /// Only messages stored after this time have valid bits for this filter. Normally the filter's `born_time`.
     bits_valid_after_ms: i64,
@@ -265,9 +264,8 @@ impl RegisteredFilters {
     pub(crate) fn register_from_journal(&self, group: &str, subscription: &SubscriptionData) {
         let mut topics = self.topics.write();
         if version_of(&topics, group, subscription) < Some(subscription.sub_version) {
-            // Use the newest message's store time as the filter's `born_time`, since the bits computed so far do not
-            // include this filter. The same time becomes its `dead_time`, and must be at least 1, because 0 there means
-            // alive.
+            // The bits computed so far do not include this filter, so its `born_time` is the newest message's store
+            // time. That time is also its `dead_time`, and must be at least 1, because a `dead_time` of 0 means alive.
             let newest_ms = self.newest_ms.load(Ordering::SeqCst).max(1);
             self.register(&mut topics, group, subscription, newest_ms);
             if let Some(registered) = topics
@@ -345,8 +343,8 @@ impl RegisteredFilters {
         let groups = topics.entry(subscription.topic.clone()).or_default();
         let new_filter = || {
             self.compile(ConsumerFilterData {
-                // Pulls trust the bits of messages stored after `born_time`. So that time must not be earlier than the
-                // store time of any dispatched message, even if the clock was set back.
+                // Pulls trust the bits of messages stored after `born_time`, so it must not precede the store time of
+                // any dispatched message, even if the clock was set back.
                 born_time: now_ms.max(self.newest_ms.load(Ordering::SeqCst)),
                 client_version: subscription.sub_version,
                 consumer_group: group.to_owned(),
@@ -471,8 +469,8 @@ impl FilterBits for RegisteredFilters {
     fn bits_of(&self, record: &DispatchRecord<'_>, out: &mut Vec<u8>) {
         let Some(bloom) = self.bloom else { return };
         let topics = self.topics.read();
-        // Update `newest_ms` while holding the lock. A filter that is registered afterwards then sees this time, and
-        // does not trust the bits of this message.
+        // Update `newest_ms` under the lock, so that a filter that is registered afterwards sees this time, and does
+        // not trust this message's bits.
         self.newest_ms
             .fetch_max(record.store_timestamp, Ordering::SeqCst);
         let Some(groups) = topics.get(record.topic).filter(|groups| !groups.is_empty()) else {

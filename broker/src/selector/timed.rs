@@ -1,5 +1,5 @@
-//! Ends a filtered read of a queue at a deadline. The store limits only the number of messages that a read scans. That
-//! is not enough, because a long SQL expression can take milliseconds for each message.
+//! Ends a filtered read of a queue at a deadline. The store's limit on scanned messages is not enough, because a long
+//! SQL expression can take milliseconds for each message.
 
 use bytes::Bytes;
 use minimq_protocol::message::RecordRef;

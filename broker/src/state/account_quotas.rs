@@ -8,8 +8,7 @@ use minimq_protocol::body::Attributes;
 
 use crate::base::RwLock;
 
-/// Maps an account's name to its quotas, which are stored as attributes: pairs of a quota key and a limit, both as
-/// text. An account without quotas has no entry.
+/// Maps an account's name to its quotas, as attributes. An account without quotas has no entry.
 #[derive(Debug, Default)]
 pub(crate) struct AccountQuotas(RwLock<BTreeMap<String, Attributes>>);
 
@@ -26,7 +25,6 @@ impl AccountQuotas {
         self.0.read().keys().cloned().collect()
     }
 
-    /// Whether `account` already has an entry, or can get one without exceeding `max` accounts.
     pub(crate) fn has_room_for(&self, account: &str, max: usize) -> bool {
         let by_account = self.0.read();
         by_account.len() < max || by_account.contains_key(account)

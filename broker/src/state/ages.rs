@@ -4,8 +4,8 @@ use std::ops::Range;
 
 use minimq_journal::Corrections;
 
-/// A correction's `latest_ms` is the time by which all the messages that it covers had been stored. If another broker's
-/// `latest_ms` is more than this far in the future, the two clocks disagree, and that correction is ignored.
+/// Another broker's correction is ignored if its `latest_ms` is more than this far in the future, because the two
+/// clocks then disagree. `latest_ms` is the time by which all the messages that it covers had been stored.
 const MAX_AHEAD_MS: i64 = 24 * 3_600_000;
 
 pub(crate) struct AgeCalculator {

@@ -24,9 +24,8 @@ use super::low_watermarks::LowWatermark;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct ArchivedTopic {
-    /// The topic's recorded retention; 0 if it is not archived. This value stays in effect if the topic attribute or
-    /// the broker setting gets lost. Such a loss can happen if RocketMQ 4.9.8 runs on the store for a while, or on a
-    /// replica with another configuration.
+    /// The topic's recorded retention; 0 if it is not archived. It stays in effect if the topic attribute or the broker
+    /// setting gets lost, as on a replica with another configuration, or after RocketMQ 4.9.8 has run on the store.
     pub(crate) hours: i64,
     /// The listed segments, in log order and without overlaps. A segment's `from..to` are commit log offsets. Expired
     /// segments stay listed for `archiveGraceMillis`.
@@ -77,9 +76,9 @@ impl ArchivedTopic {
     /// The edit that makes a purge final, by raising `purged` to the topic's low watermark. `None` if there is nothing
     /// to record.
     ///
-    /// Expiry may have raised `watermark` beyond the time up to which the operator has purged. The caller then passes
-    /// that time as `before_ms`, and the edit covers only the segments that begin before it, so that later segments
-    /// stay recoverable.
+    /// Expiry may have raised `watermark` beyond the purge's cutoff time. The caller then passes that time as
+    /// `before_ms`, and the edit covers only the segments that begin before it, so that later segments stay
+    /// recoverable.
     pub(crate) fn purge_edit(
         &self,
         mut watermark: LowWatermark,
@@ -173,7 +172,7 @@ impl ArchivedTopic {
     }
 }
 
-/// The table. It is empty on a broker that has never archived a topic.
+/// Empty on a broker that has never archived a topic.
 #[derive(Debug, Default)]
 pub(crate) struct ArchiveTable(RwLock<Content, { rank::QUEUE_START }>);
 

@@ -26,7 +26,7 @@ pub(crate) struct CatalogCopy {
 struct CopyContent {
     version: Option<Version>,
     entries: BTreeMap<String, Entry>,
-    /// This and the next two fields cache decoded entries, so that readers such as the send path need not decode them.
+    /// This and the next two fields cache decoded entries, for readers such as the send path.
     sets: BTreeMap<String, SetEntry>,
     /// The paused topics, each with the time when this broker learned of the pause.
     paused_topics: BTreeMap<String, Instant>,
@@ -72,7 +72,7 @@ impl CopyContent {
 }
 
 impl CatalogCopy {
-    /// The catalog version of the copy. `None` if this set has joined no catalog.
+    /// `None` if this set has joined no catalog.
     pub(crate) fn version(&self) -> Option<Version> {
         self.content.read().version.clone()
     }
