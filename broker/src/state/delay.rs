@@ -1,6 +1,5 @@
-//! The delivery progress of delayed messages. Each delay level (a fixed delay) has its own queue, with queue id
-//! `level - 1`, and this table holds the next offset to deliver in each. It also wakes the delivery thread when a new
-//! delayed message is stored. A *round* is one pass of that thread over all levels.
+//! The delivery progress of delayed messages. Each delay level has its own queue, with queue id `level - 1`. The table
+//! also wakes the delivery thread when a delayed message is stored.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,7 +17,7 @@ pub struct DelayQueue {
     offsets: Mutex<BTreeMap<i32, i64>>,
     arrival_signal: Signal,
     arrivals: AtomicU64,
-    /// The value that the counter `arrivals` had when the last finished round began.
+    /// The value of `arrivals` when the last finished round began.
     processed_arrivals: watch::Sender<u64>,
 }
 
@@ -38,7 +37,6 @@ impl DelayQueue {
         let _ = finished.wait_for(|seen| *seen >= target).await;
     }
 
-    /// Records the end of a round. `arrivals_at_start` is what `arrivals` returned when the round began.
     pub(crate) fn round_finished(&self, arrivals_at_start: u64) {
         self.processed_arrivals.send_replace(arrivals_at_start);
     }

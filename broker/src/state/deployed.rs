@@ -32,7 +32,7 @@ pub(crate) struct ActiveAttachment {
     pub(crate) read_per_kept: AtomicUsize,
     /// Whether a filter server has reported that the module does not read message bodies.
     pub(crate) ignores_bodies: AtomicBool,
-    /// For each filter server, by connection id: the lock that `load_lock` returns.
+    /// The locks of `load_lock`, by the connection id of the filter server.
     load_locks: Mutex<BTreeMap<u64, Weak<tokio::sync::Mutex<()>>>>,
 }
 

@@ -4,13 +4,13 @@ use minimq_journal::{Change, DroppedTopic};
 
 use super::nested_map::NestedMap;
 
-/// The topics that each group has dropped, by group and topic.
+/// By group and topic.
 #[derive(Debug, Default)]
 pub(crate) struct DroppedTopics(NestedMap<DroppedTopic>);
 
 impl DroppedTopics {
-    /// The sum of the group's offsets in the topic's queues when it dropped the topic; `None` if it has not dropped it.
-    /// If the sum changes later, that reveals a client that consumes the topic without sending heartbeats.
+    /// The sum of the group's offsets in the topic when it dropped the topic; `None` if it has not dropped it. A later
+    /// change of the sum reveals a client that consumes without sending heartbeats.
     pub(crate) fn offset_sum(&self, group: &str, topic: &str) -> Option<i64> {
         self.0.get(group, topic)?.offset_sum
     }

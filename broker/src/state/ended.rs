@@ -25,9 +25,9 @@ impl EndedTransactions {
         self.0.lock().insert(range);
     }
 
-    /// Limits the memory used for transactions below `min_offset`, whose first half messages have been deleted. A later
-    /// copy of such a message may still exist, and must not be committed again. So the newest `MAX_OLD_RANGES` ranges
-    /// below `min_offset` are kept, and only older ones are forgotten.
+    /// Limits the memory for transactions below `min_offset`, whose first half messages have been deleted. The newest
+    /// `MAX_OLD_RANGES` of their ranges are kept, because a later copy of such a message may still exist, and must not
+    /// be committed again.
     pub(crate) fn forget_below(&self, min_offset: i64) {
         let all = &mut *self.0.lock();
         let mut old = all

@@ -7,7 +7,7 @@ use minimq_journal::{Change, Corrections, ExpiryEdit, RetentionPeriod};
 
 use crate::base::RwLock;
 
-/// The table. It is empty as long as all masters have had correct clocks and the default retention.
+/// Empty as long as all masters have had correct clocks and the default retention.
 #[derive(Debug, Default)]
 pub(crate) struct ExpiryTable(RwLock<Content>);
 

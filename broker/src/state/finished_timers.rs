@@ -1,6 +1,5 @@
-//! A compressed bitmap of the timers that are done: delivered, recalled, or replaced by a copy at the end of the commit
-//! log. All other timers are "waiting". A timer is identified by its offset in the timer queue, and offsets are grouped
-//! in blocks of 128.
+//! A compressed bitmap of the timers that are done: delivered, recalled or moved. A timer is identified by its offset
+//! in the timer queue, and offsets are grouped in blocks of 128.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -22,7 +21,7 @@ pub(crate) fn block_mask(block: i64, offsets: &Range<i64>) -> u128 {
     bits_from(offsets.start) & !bits_from(offsets.end)
 }
 
-/// The set of finished timers. Only a block in which some timers are done and others wait needs a bitmap.
+/// Only a block in which some timers are done and others wait needs a bitmap.
 #[derive(Debug, Default)]
 pub(crate) struct FinishedTimers(Mutex<Blocks>);
 

@@ -12,7 +12,6 @@ use crate::base::decode_table;
 
 use super::table::{Entries, Item, Table};
 
-/// The built-in groups that every master has.
 pub(crate) fn system_groups() -> [SubscriptionGroupConfig; 7] {
     minimq_protocol::name::BUILT_IN_GROUPS.map(SubscriptionGroupConfig::new)
 }

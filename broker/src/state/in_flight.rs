@@ -31,7 +31,7 @@ struct TableContent {
     modes: ByGroupAndTopic<Option<i32>>,
 }
 
-/// Cached totals of pending messages, because every receive request reads them.
+/// Cached, because every receive request reads these totals.
 #[derive(Debug, Default)]
 struct PendingCounts {
     all: i64,
@@ -93,9 +93,8 @@ impl InFlightTable {
         }
         entry.version = fastrand::u64(1..);
         content.pending.add(&group, pending_delta);
-        // Set the consumer offsets while still holding the lock. Otherwise a reader could see a consumer offset that
-        // differs from the queue's lowest unacknowledged offset, and would conclude that the queue's in-flight state is
-        // outdated.
+        // Set the consumer offsets under the lock. Otherwise a reader could see one that differs from the queue's
+        // lowest unacknowledged offset, and would conclude that the in-flight state is outdated.
         offsets.set_persisted(&group, &topic, &consumer_offsets);
     }
 

@@ -108,7 +108,7 @@ impl InFlightQueue {
         (offset < start + i64::from(run.len)).then_some(*run)
     }
 
-    /// Classifies a receipt handle, which names a message by its `offset` and a delivery by its time, `pop_ms`.
+    /// A receipt handle names a message by its `offset`, and a delivery by its time, `pop_ms`.
     pub(crate) fn receipt_status(&self, offset: i64, pop_ms: i64) -> ReceiptStatus {
         match self.pending_at(offset) {
             // The message has never been delivered.

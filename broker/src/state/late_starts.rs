@@ -1,5 +1,5 @@
-//! The table of late starts. A late start is wrong if the group was already reading the topic at another set, because
-//! the group then skips messages. `consume/positions/new_sets.rs` rewinds the group if that turns out to be the case.
+//! The table of late starts. A late start is wrong if the group was already reading the topic at another set.
+//! `consume/positions/new_sets.rs` then rewinds the group.
 
 use minimq_journal::{Change, LateStart};
 

@@ -1,5 +1,4 @@
-//! The table of queue locks, with which an ordered consumer gets exclusive use of a queue within its group. A lock
-//! expires unless its holder renews it.
+//! The table of queue locks, which ordered consumers take. A lock expires unless its holder renews it.
 //!
 //! Taking or releasing a lock is written to the journal, but a renewal happens only in memory. So a lock request has
 //! three steps:
@@ -14,7 +13,6 @@ use minimq_protocol::body::MessageQueue;
 
 use crate::base::{HashMap, Mutex};
 
-/// How long a lock lasts unless it is renewed.
 const LOCK_TTL_MS: i64 = 60_000;
 
 /// One lock.
@@ -52,8 +50,8 @@ impl QueueLocks {
             .is_some_and(|locks| locks.contains_key(queue))
     }
 
-    /// Those of `queues` that the client could newly lock. A queue qualifies if it is unlocked. It also qualifies if
-    /// another client holds the lock, but the lock has expired or that client has left.
+    /// Those of `queues` that the client could newly lock: they are unlocked, or locked by another client that has left
+    /// or let its lock expire.
     pub(crate) fn lockable_by(
         &self,
         group: &str,
@@ -75,8 +73,8 @@ impl QueueLocks {
     }
 
     /// Renews the client's locks on `queues`, but takes no new lock. Returns `(queue, false)` for each renewed lock,
-    /// and `(queue, true)` for each free queue, which is unlocked or has another client's expired lock. Omits the
-    /// queues that other clients hold.
+    /// and `(queue, true)` for each queue that is unlocked or has another client's expired lock. Omits the queues that
+    /// other clients hold.
     pub(crate) fn renew(
         &self,
         group: &str,

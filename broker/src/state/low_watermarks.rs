@@ -22,7 +22,7 @@ impl Content {
 }
 
 impl LowWatermarks {
-    /// A counter of the changes to this table. It can go down at a `swap`, which brings in the other table's count.
+    /// Counts the changes to this table. It can go down at a `swap`.
     pub(crate) fn revision(&self) -> u64 {
         self.0.read().revision
     }

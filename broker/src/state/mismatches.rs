@@ -1,6 +1,5 @@
-//! Counts *mismatches*. A mismatch occurs when a group's filter expression refers to a property, and a message lacks
-//! that property or has a value of the wrong type. Filter servers report the mismatches of each batch. This file sums
-//! up the reports and derives a warning for operators.
+//! Sums up the *mismatches* that filter servers report, and derives a warning for operators. In a mismatch, a group's
+//! filter expression refers to a property that a message lacks, or that has a value of the wrong type.
 
 use minimq_protocol::internal::sql::MismatchReport;
 

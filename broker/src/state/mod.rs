@@ -1,9 +1,8 @@
-//! The tables. A `Change`, which the crate `minimq_journal` defines, is persisted in the journal, and then applied
-//! here. Nothing in this module writes to the log.
+//! The tables. A `Change` is persisted in the journal, and then applied here. Nothing in this module writes to the log.
 //!
 //! Most tables have two methods in common. `snapshot_items` (or `changes`) yields the changes that rebuild the table,
-//! and reads the table lazily (see `Tables::snapshot`). `swap(other)` exchanges the contents of two tables. No other
-//! thread may be using `other`.
+//! and reads the table lazily (see `Tables::snapshot`). `swap(other)` exchanges the contents of two tables, and no
+//! other thread may be using `other`.
 
 mod account_quotas;
 mod ages;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::base::RwLock;
 
-/// A thread-safe map from an outer and an inner name to a value. Invariant: no inner map is empty.
+/// No inner map is empty.
 #[derive(Debug)]
 pub(super) struct NestedMap<V>(RwLock<BTreeMap<String, BTreeMap<String, V>>>);
 

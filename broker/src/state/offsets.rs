@@ -28,8 +28,7 @@ pub struct OffsetTable {
 }
 
 /// Commits that a slave receives while its master is unreachable. They are kept apart from the table, which mirrors the
-/// master's table. When the slave's commit log no longer ends at `log_end`, replication has resumed, so the commits are
-/// discarded.
+/// master's. They are discarded once the log no longer ends at `log_end`, because replication has then resumed.
 #[derive(Debug, Default)]
 struct SlaveCommits {
     log_end: i64,
@@ -211,7 +210,7 @@ impl OffsetTable {
         std::mem::take(&mut self.content.write().unwritten)
     }
 
-    /// Requeues commits that could not be written. Newer commits take precedence.
+    /// Newer commits take precedence.
     pub(crate) fn requeue_unwritten(&self, mut commits: Offsets) {
         let mut content = self.content.write();
         for (group, topic, newer) in content.unwritten.iter() {
@@ -245,8 +244,8 @@ impl OffsetTable {
             content.all.remove_topic(topic);
             content.unwritten.remove_topic(topic);
         });
-        // Clear the commits received as a slave too. If the master fails just after deleting a topic, the slave may
-        // apply the deletion only when it becomes master. Until then it has accepted commits for the deleted topic.
+        // If the master fails just after deleting a topic, a slave may apply the deletion only when it becomes master.
+        // It may have accepted commits for the deleted topic meanwhile.
         self.slave_commits.lock().offsets.remove_topic(topic);
     }
 
@@ -271,7 +270,7 @@ impl OffsetTable {
         work(&mut kept.offsets)
     }
 
-    /// Whether to log now that a new offset has been refused. Returns true at most once in `REFUSAL_LOG_INTERVAL_MS`.
+    /// Returns true at most once in `REFUSAL_LOG_INTERVAL_MS`, to limit the logging of refused new offsets.
     pub(crate) fn should_log_refusal(&self, now_ms: i64) -> bool {
         let refusal_logged_ms = self.refusal_logged_ms.load(Ordering::Relaxed);
         let should_log = now_ms.abs_diff(refusal_logged_ms) >= REFUSAL_LOG_INTERVAL_MS;

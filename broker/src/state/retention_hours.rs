@@ -22,8 +22,8 @@ impl Tables {
             .unwrap_or(0)
     }
 
-    /// The topic's attribute `reserve.time` comes first, and then, for a dead-letter topic, `deadLetterReserveTime`. If
-    /// neither is set, `fileReservedTime` applies. A retry topic may then inherit a longer retention.
+    /// The requested retention, or else `fileReservedTime`. A retry topic without a requested retention may inherit a
+    /// longer one.
     pub(crate) fn configured_retention_hours(
         &self,
         config: &BrokerConfig,

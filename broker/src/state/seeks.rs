@@ -56,7 +56,6 @@ impl Seeks {
     }
 }
 
-/// Splits a seek into changes of limited size.
 pub(crate) fn seek_changes(seek: &Seek) -> Vec<Change> {
     let part = |ids: &[i32]| Seek {
         group: seek.group.clone(),

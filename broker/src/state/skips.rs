@@ -84,7 +84,6 @@ impl Skips {
     }
 }
 
-/// Splits jumps into changes of limited size.
 pub(crate) fn jump_changes((group, topic): (&str, &str), jumps: &[QueueJump]) -> Vec<Change> {
     let part = |queues: &[QueueJump]| Jumps {
         group: group.to_owned(),

@@ -1,5 +1,5 @@
-//! A versioned in-memory table of named items, used for the broker's topics and for its consumer groups. Each entry has
-//! an item, with the settings of RocketMQ 4.x, and its *extras*, the settings that 5.x adds.
+//! A versioned table of named items, for topics and for consumer groups. Each entry has an item, with the settings of
+//! RocketMQ 4.x, and its *extras*, the settings that 5.x adds.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Debug;
@@ -174,7 +174,7 @@ impl<V: Item> Table<V> {
     /// Returns the names that a reader with a cache of the items has to look up again, and advances `cursor`.
     ///
     /// These are the items that were set or removed since `cursor`. If the history does not reach back that far,
-    /// returns all names in the table. It then adds the `cached` names, because their items may have been removed.
+    /// returns all names in the table, and also the `cached` names, whose items may have been removed.
     pub(crate) fn names_to_refresh<'c>(
         &self,
         cursor: &mut ChangeCursor,
