@@ -260,9 +260,8 @@ minimq_common::config! {
 }
 
 impl StoreKeys {
-    /// The default of `brokerRole`: `SYNC_MASTER` with `enableControllerMode`, otherwise `ASYNC_MASTER`. Defaults are
-    /// recomputed whenever any key changes. The recomputation must not undo a role that the broker has taken in a
-    /// failover, so a current role other than `ASYNC_MASTER` is returned unchanged.
+    /// Defaults are recomputed whenever any key changes. That must not undo a role that the broker has taken in a
+    /// failover, so any role other than `ASYNC_MASTER` is kept.
     fn default_role(&self) -> BrokerRole {
         match self.broker_role {
             BrokerRole::AsyncMaster if self.enable_controller_mode => BrokerRole::SyncMaster,

@@ -1,10 +1,10 @@
 //! Keeps an upgrade from activating dangerous configuration values. Releases up to 0.1.5 ignore some configuration
-//! sources, so those sources may hold forgotten values. Such a value, for example a shorter retention time, could lose
-//! messages once it takes effect. The code that loads the configuration therefore uses `IgnoredKeys` like this:
+//! sources, which may therefore hold forgotten values. Such a value, for example a shorter retention time, could lose
+//! messages once it takes effect. So loading the configuration has these steps:
 //!
 //! 1. `open` reads the store's list of ignored values. A used store without that file comes from an earlier release
 //!    (`is_upgrade`).
-//! 2. Only in that case, dangerous values from the formerly ignored sources are added to the list.
+//! 2. On an upgrade, dangerous values from the formerly ignored sources are added to the list.
 //! 3. At this and every later start, the listed values are skipped.
 //! 4. `save_if_missing` writes the list even if it is empty, so that the next start is not taken for an upgrade.
 
@@ -47,7 +47,7 @@ const LAYOUT_KEYS: [&str; 14] = [
 /// Whether setting `key` to `value` would change the store's layout, or reduce retention or durability, compared with
 /// `old`.
 pub(super) fn endangers_messages(old: &BrokerConfig, key: &str, value: &str) -> bool {
-    // An unchanged value is harmless. So is an invalid one: startup fails with an error that names it.
+    // An invalid value is harmless, because startup fails with an error that names it.
     let Some(new) = old
         .with_value(key, value)
         .filter(|_| !old.has_value(key, value))
@@ -127,8 +127,7 @@ impl IgnoredKeys {
         }
     }
 
-    /// Stops ignoring the values that an admin request has just set explicitly, so that they also apply after a
-    /// restart.
+    /// Stops ignoring the values that an admin request has just set, so that they also apply after a restart.
     pub(crate) fn stop_ignoring(
         config: &BrokerConfig,
         requested: &PropertiesFile,

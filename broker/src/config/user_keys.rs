@@ -13,8 +13,7 @@ use super::BrokerConfig;
 
 const INITIAL_USER: &str = "initAuthenticationUser";
 const INNER_CLIENT: &str = "innerClientAuthenticationCredentials";
-/// Name of a file in the store's `config` folder. It exists once users have been replicated between this broker and its
-/// broker set.
+/// A file in the store's `config` folder. It exists once users have been replicated between this broker and its set.
 pub const USERS_REVISION_FILE: &str = "users.revision";
 
 minimq_common::config! {

@@ -14,15 +14,15 @@ use crate::log::{Log, PendingChange};
 use crate::metadata::Metadata;
 use crate::state::{Change, QueueLocks};
 
-/// Clients may also lock queues that this broker does not have. They may do so only while the number of all locks is
-/// below `maxQueueLocks / UNKNOWN_QUEUE_DIVISOR`.
+/// Clients may lock queues that this broker does not have, but only while there are fewer than
+/// `maxQueueLocks / UNKNOWN_QUEUE_DIVISOR` locks in all.
 const UNKNOWN_QUEUE_DIVISOR: usize = 100;
 
 /// When a client may take over a lock that another client holds.
 pub(crate) enum Takeover {
     AfterExpiry,
-    /// After expiry, or as soon as the holder's client id is not in `members`. The holder may have lost only its
-    /// connection and still run a handler, so ordered consumers do not ask for this.
+    /// After expiry, or as soon as the holder's client id is not in `members`. Ordered consumers do not ask for this,
+    /// because a holder that has only lost its connection may still run a handler.
     FromFormerMembers {
         members: HashSet<String>,
     },
@@ -58,8 +58,8 @@ impl Locking {
         let mut newly_locked = self
             .locks
             .lockable_by(group, client, &body.mq_set, at_ms, has_left);
-        // Fail if changes cannot become durable. With elected masters this applies even to mere renewals: a master that
-        // has lost its slaves may have been replaced by a new master that grants the same queues.
+        // With elected masters even a renewal needs this check, because a master that has lost its slaves may have been
+        // replaced by one that grants the same queues.
         if !newly_locked.is_empty() || self.config.get().store.enable_controller_mode {
             self.log.check_changes_allowed()?;
         }
@@ -71,8 +71,7 @@ impl Locking {
             at_ms,
         }))?;
         let granted = self.locks.renew(group, client, body.mq_set, at_ms);
-        // `renew` returns each queue with a flag that is true if nobody holds it. Such a queue was left out above
-        // because of the limit, and is not granted.
+        // A queue that is still free was left out above because of the limit, and is not granted.
         let granted = granted.into_iter().filter(|(_, is_free)| !is_free);
         let granted: Vec<_> = granted.map(|(queue, _)| queue).collect();
         if let Some(refusal) = refusal {

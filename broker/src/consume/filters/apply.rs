@@ -1,5 +1,4 @@
-//! Applies deployed filters to messages before a group gets them, and reports the health problems of filters. If a
-//! filter fails on a message, the attachment's error policy decides what becomes of the message.
+//! Applies deployed filters to messages before a group gets them, and reports the health problems of filters.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -49,9 +48,9 @@ impl From<NoVerdict> for Refusal {
     }
 }
 
-/// The *deciding topic* of a message: the topic whose attachment decides whether the group gets it. Returns `None` for
-/// a retry or a replayed dead letter that a consumer of the group has already received. The consumer may have done half
-/// of its work, so no filter may drop that message.
+/// The topic whose attachment decides whether the group gets the message. `None` for a retry or a replayed dead letter
+/// that a consumer of the group has already received. That consumer may have done half of its work, so no filter may
+/// drop the message.
 fn deciding_topic<'m>(group: &str, message: &'m MessageView) -> Option<&'m str> {
     let topic = message.topic();
     if !topic.starts_with(name::RETRY_PREFIX) {
@@ -61,9 +60,9 @@ fn deciding_topic<'m>(group: &str, message: &'m MessageView) -> Option<&'m str> 
     let retries_at_filter_failure = properties
         .get(FILTER_FAILED_AT)
         .and_then(|attempt| attempt.parse().ok());
-    // A message in a retry topic is still filtered in two cases, in which no consumer of this group has seen it:
-    // - The filter failed on it, it became a dead letter, and it was replayed. `FILTER_FAILED_AT` holds its retry count
-    //   at that failure, so if the count is unchanged, it has not been delivered since.
+    // A message in a retry topic is still filtered if no consumer of this group has seen it. There are two such cases:
+    // - It is a replayed dead letter on which the filter had failed. `FILTER_FAILED_AT` holds its retry count at that
+    //   failure, so an unchanged count means that it has not been delivered since.
     // - It is in the retry topic of another group.
     let is_unseen_by_group = retries_at_filter_failure == Some(message.reconsume_times())
         || topic != name::retry_topic(group);
@@ -143,7 +142,8 @@ impl Filters {
                 Some(error) if verdicts.is_empty() => return Err(error),
                 // Return the verdicts so far. The next request begins with the failed message, and gets the error.
                 Some(_) => break,
-                // No verdict and no error: the attachment has changed or has just become ready, so try again.
+                // With neither a verdict nor an error, the attachment has changed or has just become ready, so try
+                // again.
                 None if verdicts.is_empty() => {}
                 None => deadline = deadline.min(started + FILL_TIMEOUT),
             }
@@ -179,7 +179,6 @@ impl Filters {
             .missing
             .explain(|missing| missing.group == group && missing.topic == topic);
         let Some(attached) = self.deployed.attached(group, topic) else {
-            // Without a filter all messages pass, unless the group's attachment is missing here.
             let passed = if missing.is_some() { 0 } else { count };
             return Some(CallOutcome {
                 verdicts: vec![true; passed],
@@ -206,7 +205,7 @@ impl Filters {
     }
 
     /// Calls a filter server once, and appends its verdicts to `verdicts`. Appends none if the attachment was not ready
-    /// at first, or has changed during the call. The caller then tries again.
+    /// at first, or has changed during the call, and the caller then tries again.
     async fn evaluate(
         &self,
         attached: &ActiveAttachment,
@@ -377,8 +376,7 @@ impl Filters {
         }
     }
 
-    /// Stores a message as a dead letter, and waits until the letter is durable. Only then may the group move past the
-    /// message.
+    /// Stores a message as a dead letter, and waits until it is durable. Only then may the group move past the message.
     async fn dead_letter(
         &self,
         attached: &ActiveAttachment,

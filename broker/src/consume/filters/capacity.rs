@@ -7,7 +7,7 @@ use minimq_protocol::body::FilterVersion;
 
 use crate::base::Refusal;
 
-/// Maximum total size of all filter modules. They are copied into every snapshot of the broker's metadata.
+/// The maximum total size of all modules, because they are copied into every snapshot.
 const MAX_BYTES: i64 = 32 << 20;
 const MAX_VERSIONS: usize = 1_000;
 /// The number of newest versions of each filter that are never evicted: the latest, and one for a rollback.
@@ -18,8 +18,8 @@ fn total_bytes(versions: &[&FilterVersion]) -> i64 {
 }
 
 /// Returns the unused versions to delete so that `new` fits, or an error if deleting them all would not make enough
-/// room. Repeatedly picks the filter with the most evictable bytes, and evicts its oldest evictable version. If only
-/// the count is over its limit, it picks by the number of evictable versions.
+/// room. Each step evicts the oldest evictable version of the filter with the most evictable bytes or, if only the
+/// count is over its limit, with the most evictable versions.
 pub(super) fn versions_to_evict(
     new: &FilterVersion,
     stored: &[FilterVersion],

@@ -14,7 +14,7 @@ use crate::base::{HashMap, Mutex, spawn};
 use super::NoVerdict;
 
 const VERDICT_LIFETIME: Duration = Duration::from_secs(60);
-/// How long a failed call is kept. Short, because the filter server may soon be back.
+/// How long a failed call is kept. The time is short because the filter server may soon be back.
 const ERROR_LIFETIME: Duration = Duration::from_secs(1);
 
 /// The outcome of a call, after the attachment's error policy has dealt with any message on which the filter failed.
@@ -31,7 +31,7 @@ type Call = BoxFuture<'static, CallOutcome>;
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 struct RecordId {
     physical_offset: i64,
-    /// The store time tells messages apart: after a failover, another message may have the same offset.
+    /// After a failover, another message may have the same offset, so the store time tells them apart.
     stored_ms: i64,
 }
 
@@ -51,7 +51,7 @@ struct CallKey {
 }
 
 struct LateCall {
-    /// A weak handle. The task spawned by `keep_running` owns the call, and drops it when its outcome expires.
+    /// The task that `keep_running` spawns owns the call, and drops it when its outcome expires.
     call: WeakShared<Call>,
     records: Vec<RecordId>,
 }
@@ -76,9 +76,8 @@ impl LateCalls {
         if let Some((call, common_prefix)) = self.find(key, messages) {
             let mut outcome = timeout_at(deadline, call).await.ok()?;
             self.0.lock().remove(&key);
-            // After their common prefix, the late call's messages may differ from this request's. If the call has
-            // verdicts for the whole prefix, keep just those. Any error of the call then concerns a message outside
-            // this request.
+            // The late call's messages may differ from this request's after their common prefix. If the call has
+            // verdicts for the whole prefix, any error concerns a message outside this request.
             if outcome.verdicts.len() >= common_prefix {
                 outcome.verdicts.truncate(common_prefix);
                 outcome.error = None;

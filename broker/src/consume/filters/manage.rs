@@ -137,8 +137,8 @@ impl Filters {
         self.store_module(version, module, plan)
     }
 
-    /// Refuses if the disk has reached its usage limit. The journal may still write then, but the remaining space is
-    /// meant for offset commits, and a large module must not use it up.
+    /// Refuses if the disk has reached its usage limit. The journal may still write then, but a large module must not
+    /// use up the space that is left for offset commits.
     pub(crate) fn check_disk(&self) -> Result<(), Refusal> {
         match self.store.log_store().gate().shut() {
             Some((minimq_store::Shut::DiskFull, why)) => {
@@ -274,7 +274,7 @@ impl Filters {
         module: &Bytes,
     ) -> Result<(), Refusal> {
         // A broker without the topic needs no filter server yet. It stores the attachment in case it later gets the
-        // topic, or a retried message of it.
+        // topic, or a retry of one of its messages.
         if !self.runner.load_everywhere(Some(attachment), module)?
             && self.topics.get(&attachment.topic).is_some()
         {

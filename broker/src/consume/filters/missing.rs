@@ -1,9 +1,9 @@
-//! Tracks the attachments that other broker sets have and this one lacks, because this set was down at the attach, or
-//! was added later.
+//! Tracks the attachments that other broker sets have and this one lacks, because this set was down when they were
+//! attached, or was added later.
 //!
 //! To avoid delivering unfiltered messages, this broker gives the group nothing from that topic until an operator
-//! repeats the attach or detach. It cannot just copy the attachment: the other set may instead have missed a detach,
-//! and the filter would then drop messages that the group needs.
+//! repeats the attach or detach. It cannot just copy the attachment, because the other set may instead have missed a
+//! detach. The filter would then drop messages that the group needs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -37,7 +37,7 @@ impl MissingAttachments {
         self.has_any.store(!by_set.is_empty(), Ordering::SeqCst);
     }
 
-    /// Called when the catalog has taken over the attachments, because sets then need not be compared.
+    /// Once the catalog has taken over the attachments, sets need not be compared.
     pub(crate) fn forget_all(&self) {
         self.change(BySet::clear);
         self.sets_with_hidden_attachments.write().clear();
@@ -107,8 +107,8 @@ impl MissingAttachments {
 }
 
 impl Filters {
-    /// Records which attachments of another broker set are missing here, and returns true if none is missing.
-    /// `hidden_count` is the number of that set's further attachments, which this broker's account may not see.
+    /// Records which attachments of another set are missing here, and returns `true` if none is. `hidden_count` is the
+    /// number of that set's attachments that this broker's account may not see.
     pub(crate) fn compare_with(
         &self,
         set: &str,
@@ -122,9 +122,8 @@ impl Filters {
                 .is_none()
         });
         let shared_count = visible_count - attachments.len();
-        // Of the other set's hidden attachments, only the number is known. Any local attachment that is not among its
-        // visible ones could be one of them. If there are too few such local attachments, a hidden one must be missing
-        // here.
+        // Any local attachment that is not among the other set's visible ones could be one of its hidden ones. If there
+        // are fewer such attachments than `hidden_count`, a hidden one must be missing here.
         let lacks_hidden = self
             .deployed
             .all_attached()

@@ -1,7 +1,6 @@
-//! Deployed filters. They never run in the broker, but in filter servers.
+//! Deployed filters. They run in filter servers, never in the broker.
 //!
-//! An attachment is *missing* if other broker sets have it and this one does not. The group then gets errors here
-//! instead of unfiltered messages.
+//! An attachment is *missing* if other broker sets have it and this one does not.
 
 mod apply;
 mod capacity;
@@ -47,8 +46,7 @@ pub(crate) struct Filters {
     pub(crate) runner: Arc<dyn FilterRunner>,
 }
 
-/// A filter's result for a batch of messages. The filter may stop early, so the result covers only a prefix of the
-/// batch.
+/// A filter's result for a prefix of a batch of messages. The filter may stop before the end of the batch.
 pub(crate) struct Evaluation {
     pub(crate) verdicts: Vec<bool>,
     /// The error, if the filter failed on the message after the prefix.
