@@ -1,10 +1,10 @@
-//! The broker's health check, used by `/readyz`, the metrics, `mqadmin` and the console. Each problem has an impact:
-//! `NotReady` fails the readiness probe, while `Degraded` and `Warning` are only reported.
+//! The broker's health check. A `NotReady` problem fails the readiness probe, while `Degraded` and `Warning` problems
+//! are only reported.
 //!
-//! Startup needs an exception. An orchestrator such as Kubernetes may start members one at a time, each when the
-//! previous one is ready. But the first member may be unable to store messages without the others. If that made it
-//! unready, the others would never be started. So until this broker has been able to store messages once
-//! (`has_worked`), problems caused by absent members are only `Degraded`.
+//! Startup needs an exception. An orchestrator such as Kubernetes may start each member only when the previous one is
+//! ready. But the first member may be unable to store messages without the others, which would then never start. So
+//! until this broker has once been able to store messages (`has_worked`), problems caused by absent members are only
+//! `Degraded`.
 
 use std::sync::atomic::Ordering;
 
@@ -66,8 +66,7 @@ impl Broker {
         problems
     }
 
-    /// The extra fields that admin tools show for this broker: the kind of deployment that hosts it, and its recent
-    /// fsync time. Does no disk I/O.
+    /// The extra fields that admin tools show for this broker. Does no disk I/O.
     pub(crate) fn node_fields(&self) -> Vec<(&'static str, String)> {
         let mut fields = Vec::new();
         if let Some(deployment) = self.role.deployment() {
@@ -79,7 +78,7 @@ impl Broker {
         fields
     }
 
-    /// Checks the components that all clients need, and adds their problems with `impact`.
+    /// Checks the components that all clients need.
     fn check_essential_parts(&self, problems: &mut ProblemList, impact: Impact) {
         let config = self.config.to_arc();
         let duplicate_broker = self
@@ -209,7 +208,6 @@ impl Broker {
         })
     }
 
-    /// If this slave serves no consumers yet, adds that to the reason of its replication problem.
     fn with_effect_on_consumers(&self, mut problem: Problem) -> Problem {
         if self.log.has_yet_to_catch_up() {
             problem.reason += ". It serves no consumers until it has caught up with a master";
@@ -225,7 +223,8 @@ impl Broker {
             return Some(Problem::new(NotReady, Kind::Elections, reason));
         }
         // This broker has no role yet. If its set has had a master before, the next election may have to wait for other
-        // members. A new set needs only broker 0 for its first election, so there a missing role is a real failure.
+        // members. The first election of a new set needs only broker 0, so in a new set a missing role is a real
+        // failure.
         let epochs = self.store.log_store().epochs();
         let is_new = epochs.is_none_or(|part| part.newest_seen == 0);
         let impact = if is_new {
@@ -237,8 +236,6 @@ impl Broker {
         Some(Problem::new(impact, Kind::Elections, reason))
     }
 
-    /// The impact of a problem that is caused by absent members. At startup this broker stays ready, so that the
-    /// orchestrator goes on to start those members.
     fn impact_of_absent_members(&self) -> Impact {
         if self.has_worked.load(Ordering::Relaxed) {
             NotReady

@@ -29,8 +29,8 @@ pub async fn until_caught_up(running: &Running) {
         .await;
 }
 
-/// Starts the broker inside `minimq node`, the process that runs several server roles together. The broker's health
-/// report then includes that process's `problems` and those of its `proxy`.
+/// Starts the broker inside `minimq node`. The broker's health report then includes the node's `problems` and those of
+/// its `proxy`.
 ///
 /// # Errors
 /// As [`Broker::start`].

@@ -1,4 +1,4 @@
-//! The sockets on which a broker serves clients, and its `Identity`: the names and addresses that it advertises.
+//! The sockets on which a broker serves clients, and the names and addresses that it advertises.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::SocketAddr;
@@ -19,13 +19,13 @@ use crate::services::Broker;
 pub(crate) struct Listeners {
     pub(crate) addrs: Vec<SocketAddr>,
     pub(crate) port: u16,
-    /// If the system has chosen the port, this reserves it until the server listens on it.
+    /// Reserves a port that the system has chosen, until the server listens on it.
     _reserved: Option<tokio::net::TcpSocket>,
 }
 
 impl Listeners {
     /// Chooses the addresses to listen on: `listenPort`, and `listenPort - 2`, which RocketMQ's clients use as their
-    /// "VIP channel". With `listenPort=0`, reserves one free port instead: `preferred_port` if it is free.
+    /// "VIP channel". With `listenPort=0`, reserves `preferred_port` instead, or any free port if it is taken.
     pub(crate) fn bind(settings: &BrokerConfig, preferred_port: u16) -> Result<Self, StartError> {
         let ip = settings.bind_ip().map_err(StartError::Setting)?;
         let main = SocketAddr::new(ip, settings.server.listen_port);
@@ -103,7 +103,7 @@ pub(crate) async fn identity(
             "brokerIP1: the host \"{host}\" has no address; set it to one that clients reach"
         ))
     })?;
-    // A message id contains the broker's IP address, and clients connect to it to look the message up. Normally the id
+    // A message id contains the broker's IP address, to which clients connect to look the message up. Normally the id
     // gets the resolved address. But a host name may resolve to loopback here, and to a real address elsewhere. The id
     // then gets the bound address, or else the address of the interface that leads to the name servers.
     let store_ip = match settings.bind_ip() {

@@ -56,8 +56,8 @@ impl LocalBrokers {
     }
 }
 
-/// Redirects the connections that this process opens to the broker's advertised client or replication address. They go
-/// to its listening sockets instead.
+/// Redirects this process's connections from the broker's advertised client and replication addresses to its listening
+/// sockets.
 fn register_redirects(running: &Running) -> Vec<Arc<LocalServer>> {
     let (broker, listening) = (&running.broker, running.local_addr());
     let (identity, config) = (broker.identity.clone(), broker.config.clone());
@@ -80,7 +80,7 @@ fn register_redirects(running: &Running) -> Vec<Arc<LocalServer>> {
     ports
 }
 
-/// The source address to report for a pipe: the one that a TCP connection from this machine would have. So
+/// The source address to report for a pipe. It is the one that a TCP connection from this machine would have, so that
 /// `trustedProxies` treats an in-process proxy like a separate one.
 fn source_ip(advertised: IpAddr) -> IpAddr {
     let is_ipv4_loopback = advertised.is_ipv4() && advertised.is_loopback();

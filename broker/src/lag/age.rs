@@ -1,7 +1,5 @@
 //! Finds the age of a consumer group's oldest unconsumed message in a topic. This reads from disk, so the time spent
 //! and the number of queues read are limited.
-//!
-//! A `Measurement` is the lag of one group in one topic, and has a `Backlog` for each lagging queue.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -63,7 +61,7 @@ fn age_ms(broker: &Broker, measurement: &Measurement<'_>, deadline: Instant) -> 
         // At least 1, since 0 is reserved for "no message".
         Some(broker.clock.now_ms().saturating_sub(stored_ms).max(1))
     }));
-    // An age of 0 means that the group has consumed everything. That is certain only if every queue could be read.
+    // An age of 0 means that the group has consumed everything, which is certain only if every queue could be read.
     let oldest = ages.iter().flatten().copied().max();
     oldest.filter(|age| *age > 0 || !ages.contains(&None))
 }
@@ -114,14 +112,13 @@ fn first_matching_offset(broker: &Broker, measurement: &Measurement<'_>, backlog
     offset
 }
 
-/// The store time of a message. First reads only the record's header from the local log, which is cheaper than loading
-/// the whole record. Falls back to a lookup that also covers the archive.
+/// Tries the record's header in the local log first, which is cheaper than loading the whole record. Falls back to a
+/// lookup that also covers the archive.
 fn store_time(broker: &Broker, topic: &str, queue_id: i32, offset: i64) -> Option<i64> {
     let store = &broker.store;
     let queue = store.queues().get(topic, queue_id);
     queue
         .and_then(|queue| queue.entry(offset).ok()?)
-        // A filler has no message.
         .filter(|entry| !entry.is_filler())
         .and_then(|entry| store_time_at(store, entry.physical_offset))
         .or_else(|| {

@@ -1,5 +1,5 @@
-//! Measures the lag of consumer groups in their topics. Each measurement is also added to the broker's lag history,
-//! from which the recent rates of arrival and consumption are derived.
+//! Measures the lag of consumer groups. Each measurement is also added to the lag history, from which the recent rates
+//! of arrival and consumption are derived.
 
 mod age;
 
@@ -15,8 +15,8 @@ use crate::state::MAX_QUEUES;
 
 pub(crate) use age::fill_oldest_message_ages;
 
-/// The topics that a group consumes: those in which it has offsets, those to which its members subscribe now, and its
-/// retry topic if that has unfinished messages.
+/// The topics in which a group has offsets or to which its members subscribe now, and its retry topic if that has
+/// unfinished messages.
 pub(crate) fn topics_of(broker: &Broker, group: &str) -> BTreeSet<String> {
     let mut topics: BTreeSet<_> = broker.offsets.topics_of(group).into_iter().collect();
     topics.extend(broker.clients.topics_of(group));
@@ -44,7 +44,7 @@ pub(crate) struct Measurement<'g> {
     pub(crate) queues: i32,
     /// The lag, in messages.
     pub(crate) messages: i64,
-    /// The recent rates of arrival and consumption, from the lag history.
+    /// The recent rates of arrival and consumption.
     pub(crate) flow: Option<Flow>,
     /// How long the group has been inactive, as far as this master has seen.
     pub(crate) idle_ms: Option<i64>,
@@ -56,8 +56,7 @@ pub(crate) struct Measurement<'g> {
 }
 
 impl<'g> Measurement<'g> {
-    /// Measures the lag and adds a sample to the lag history. `None` if the topic is deleted or the group has
-    /// unsubscribed.
+    /// `None` if the topic is deleted or the group has unsubscribed.
     pub(crate) fn measure_and_record(
         broker: &Broker,
         group: &'g str,

@@ -7,8 +7,8 @@
 //! - to `Stale`, if it begins to serve from its copy before it has caught up;
 //! - to `AdminsOnly`, if there is a catalog that its set has not joined.
 //!
-//! Other services read the phase to decide whether to serve clients, and whether filters and retention may drop
-//! messages. Dropping cannot be undone, so it needs current settings.
+//! The phase decides whether the broker serves clients, and whether filters and retention may drop messages. Dropping
+//! cannot be undone, so it needs current settings.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,7 +22,6 @@ use crate::state::{CatalogCopy, system_topics};
 
 use super::Log;
 
-/// How far a broker has caught up with the catalog, and so what it may do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
     /// Requests wait until the broker has caught up.
@@ -42,8 +41,8 @@ impl Phase {
     }
 }
 
-/// A phase with its term. The term is a local counter that increases at startup, on a change of role, and when the
-/// broker learns of a catalog. Catch-up work that began in an earlier term cannot change the phase.
+/// The term is a local counter that increases at startup, on a change of role, and when the broker learns of a catalog.
+/// Catch-up work that began in an earlier term cannot change the phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TermPhase {
     pub(crate) term: u64,
@@ -64,7 +63,7 @@ pub(crate) struct CatalogCatchUp {
 }
 
 impl Log {
-    /// The topics to register at the name servers, and so to appear in clients' routes.
+    /// The topics to register with the name servers.
     pub(crate) fn routed_topics(&self) -> FullTopicTable {
         let mut body = self.tables().topics.to_body();
         let topics = &mut body.topic_config_table;
@@ -107,12 +106,11 @@ impl CatalogCatchUp {
         self.serves.load(Ordering::Acquire) && !self.is_fenced()
     }
 
-    /// Whether a fence has closed this site. A fence applies in every phase.
+    /// A fence applies in every phase.
     pub(crate) fn is_fenced(&self) -> bool {
         self.catalog_copy.is_fenced.load(Ordering::Acquire)
     }
 
-    /// Whether the settings are up to date, so that filters and retention may drop messages.
     pub(crate) fn is_current(&self) -> bool {
         self.is_current.load(Ordering::Acquire)
     }
@@ -138,8 +136,8 @@ impl CatalogCatchUp {
         Placement::of(topic) == Placement::NONE && self.has_catalog()
     }
 
-    /// Records whether a name server has a catalog. A broker that learns of the catalog from the first answer after its
-    /// start makes requests wait. One that learns of it later keeps serving.
+    /// Records whether a name server has a catalog. If the first answer after the start announces the catalog, requests
+    /// wait. If a later answer does, the broker keeps serving.
     pub(crate) fn on_name_server_answer(&self, has_catalog: bool) {
         let is_first_answer = !self.has_name_server_answer.swap(true, Ordering::AcqRel);
         if has_catalog
@@ -155,8 +153,8 @@ impl CatalogCatchUp {
         self.is_announced.store(false, Ordering::Release);
     }
 
-    /// Makes requests wait for the catalog, with two exceptions. After a planned handover, the new master has the old
-    /// master's whole log. And a broker that is `Current` without a local copy knows of no catalog.
+    /// Makes requests wait for the catalog, except in two cases. After a handover, the new master has the old master's
+    /// whole log. A broker that is `Current` without a local copy knows of no catalog.
     pub(crate) fn on_become_master(&self, is_handover: bool) {
         self.was_current_slave
             .store(self.is_current(), Ordering::Release);
@@ -169,8 +167,7 @@ impl CatalogCatchUp {
         self.begin_term(false);
     }
 
-    /// Begins a new term, which makes `advance` ignore work from the previous one. If `waits`, requests wait until the
-    /// broker has caught up; otherwise the phase stays.
+    /// If `waits`, requests wait until the broker has caught up. Otherwise the phase stays.
     fn begin_term(&self, waits: bool) {
         self.change(|state| {
             state.term += 1;

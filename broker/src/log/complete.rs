@@ -1,5 +1,5 @@
-//! Part of journal repair. When records of the journal are lost, this fills in topics, groups and offsets from the
-//! exports. Those files may be some seconds older than the last change.
+//! Fills in topics, groups and offsets from the exports, when a repair finds that journal records are lost. The exports
+//! may be some seconds older than the last change.
 
 use minimq_common::atomic_file::AtomicFileError;
 use minimq_protocol::body::{ConsumerOffsetWrapper, DelayOffsetWrapper};
@@ -17,9 +17,8 @@ pub(crate) fn restore_from_exports(
     let tables = journal.tables();
     let mut report_lines = merge_exported_table(exports, TOPICS, &tables.topics)?;
     report_lines.extend(merge_exported_table(exports, GROUPS, &tables.groups)?);
-    // The exported consumer offsets overwrite the journal's. A lost record may have reset a group to an earlier offset.
-    // The journal would then still have the higher offset from before the reset, and the group would skip messages. The
-    // exported offsets were really in effect at the time of the export.
+    // The exported consumer offsets overwrite the journal's, even if they are lower. A lost record may have reset a
+    // group to an earlier offset, and the journal's offset from before the reset would make the group skip messages.
     let exported = read_saved(
         &exports.path(OFFSETS),
         decode_table::<ConsumerOffsetWrapper>,
@@ -44,8 +43,7 @@ pub(crate) fn restore_from_exports(
     Ok(report_lines)
 }
 
-/// Merges the exported `file` into `table`. A file that is at least as new as the table replaces it. An older file only
-/// adds missing items.
+/// If the exported `file` is at least as new as `table`, it replaces the table. An older file only adds missing items.
 fn merge_exported_table<V: Item>(
     exports: &Exports,
     file: &str,

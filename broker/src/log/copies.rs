@@ -1,7 +1,6 @@
 //! Appends copies of waiting messages to the commit log, to deliver them or to move them out of an old file.
 //!
-//! Each copy carries an `Origin` that identifies its original. From that, the journal learns that the original no
-//! longer waits.
+//! Each copy carries an `Origin`, which tells the journal that its original no longer waits.
 
 use minimq_store::{AppendMessage, AppendOutcome, Author, internal};
 
@@ -14,7 +13,7 @@ use super::Log;
 /// Which limit of disk usage applies when the copy of a waiting message is appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DiskAllowance {
-    /// The disk usage limit applies, as for a producer's send.
+    /// The same limit as for a producer's send.
     AsForSends,
     /// The limit may be exceeded, since the message pins its log file until it is copied.
     AboveLimit,
@@ -56,8 +55,7 @@ impl Log {
             DiskAllowance::AsForSends => Author::Producer,
             DiskAllowance::AboveLimit | DiskAllowance::Reserve => Author::Timer,
         };
-        // This flag is store-wide. It cannot affect other copies, because nobody else can append any while `writer` is
-        // held here.
+        // This flag is store-wide, but cannot affect other copies, because appending a copy requires `writer`.
         internal::set_timer_may_use_reserve(&self.store, allowance == DiskAllowance::Reserve);
         let outcomes = append(&self.store, author, copies);
         for (copy, stored) in copies.iter().zip(&outcomes) {

@@ -9,8 +9,8 @@ use crate::base::Refusal;
 use super::Log;
 
 impl Log {
-    /// Returns the operator message for the first unrepaired damaged range, if any. While there is such a range, this
-    /// broker's consume queues may lack messages that another member has.
+    /// The operator message for the first unrepaired damaged range. While there is such a range, this broker's consume
+    /// queues may lack messages that another member has.
     pub(crate) fn unrepaired_damage(&self) -> Option<String> {
         Some(awaiting_repair_message(
             &self.store.log_store().damage().first_unrepaired()?,

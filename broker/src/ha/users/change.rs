@@ -1,15 +1,15 @@
 //! Changes the ACL users on a master, as durably as a send.
 //!
-//! Admin tools may send the same request to a master and all its slaves, so one change can arrive several times. If the
-//! change has replaced the sender's own password, the repeats have an invalid signature, but should still succeed. A
-//! repeat of the last request is therefore recognised by its hash, in two places:
+//! Admin tools may send the same request to a master and all its slaves, so one change can arrive several times. The
+//! repeats should succeed even if the change has replaced the sender's own password, and so made their signature
+//! invalid. A repeat of the last request is therefore recognised by its hash, in two places:
 //!
 //! 1. A request with that hash reaches its handler even if access control refuses it (`was_changed_by`).
 //! 2. The handler also requires that the change is recent, and that the users have not changed since (`is_repeat`). It
 //!    then succeeds without applying the request again.
 //!
-//! Only requests that tools send to each broker and that can revoke a right have a hash. For all others, callers pass
-//! `None`, and they never count as repeats.
+//! A request has a hash only if tools send it to each broker and it can revoke a right. A request without a hash
+//! (`None`) never counts as a repeat.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -29,7 +29,7 @@ use super::ReplicatedUsers;
 /// How long a tool may take to send one change to the master and all its slaves.
 const REPEAT_WINDOW: Duration = Duration::from_secs(60);
 
-/// Identifies a request: equal for requests with the same content and signature.
+/// Equal for requests with the same content and signature.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct RequestHash(pub(crate) i64);
 
@@ -37,7 +37,7 @@ pub(super) struct LastChange {
     request: RequestHash,
     /// The users after the change. Compared by pointer with the active users, to detect any later change.
     result: Weak<Users>,
-    /// When the change was made, on the [`boot_time`] clock.
+    /// On the [`boot_time`] clock.
     time: Duration,
 }
 
@@ -58,9 +58,8 @@ impl ReplicatedUsers {
             .is_some_and(|last| last.is_repeated_by(request, &active))
     }
 
-    /// Records the request's hash, for `was_changed_by`. Call this before the change takes effect: the change may
-    /// replace the sender's own password, and a repeat must then be recognised even though its signature is no longer
-    /// valid.
+    /// Call this before the change takes effect, so that `was_changed_by` recognises a repeat as soon as its signature
+    /// may be invalid.
     pub(crate) fn begin_change(&self, request: Option<RequestHash>) {
         self.last_request
             .store(request.map_or(0, |hash| hash.0), Ordering::Release);
@@ -84,7 +83,7 @@ impl ReplicatedUsers {
 
 impl Replication {
     /// Whether this broker may have replicas, to which a tool would send the same change. A master with a configured
-    /// role knows that only from the slaves that have connected to it.
+    /// role learns of its replicas only when they connect.
     pub(crate) fn has_other_members(&self) -> bool {
         self.config.get().is_slave() || self.role.uses_elections() || self.slaves.has_served()
     }
@@ -130,8 +129,8 @@ impl Replication {
         })
     }
 
-    /// Like [`Replication::change_users`], but without the marker record. Used directly on a slave whose master sends
-    /// no users.
+    /// Like [`Replication::change_users`], but without the marker record. A slave uses this if its master sends no
+    /// users.
     pub(crate) fn change_local_users(
         &self,
         request: Option<RequestHash>,

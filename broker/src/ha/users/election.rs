@@ -24,8 +24,8 @@ impl Replication {
         })
     }
 
-    /// Examines the election result that the name servers have committed, and records whether the set has had a master.
-    /// Returns false if the result must be ignored, because it elects this broker, which still lacks the users.
+    /// Records whether the committed election result shows that the set has had a master. Returns false if the result
+    /// must be ignored, because it elects this broker, which still lacks the users.
     pub(in crate::ha) fn admit_election_result(&self, committed: &CommittedSetState) -> bool {
         let Some(users) = self.users.as_ref().filter(|_| self.is_new_slave()) else {
             return true;
@@ -35,22 +35,19 @@ impl Replication {
             .as_ref()
             .is_some_and(|(id, _)| *id == self.identity.id);
         if committed.epoch == FIRST_EPOCH && committed.in_sync.iter().eq([&self.identity.id]) {
-            // This broker is the set's first master, so its users are those of the set. `snapshot` is called for its
-            // side effect: it saves a revision number for the users to disk. With a saved revision, this broker no
-            // longer counts as new, even if it restarts with an empty log.
+            // This broker is the set's first master, so its users are those of the set. `snapshot` saves a revision of
+            // them to disk, after which this broker no longer counts as new, even if it restarts with an empty log.
             may_block(|| users.snapshot());
         } else if committed.epoch >= FIRST_EPOCH
             && !users.set_had_master.swap(true, Ordering::Relaxed)
             && let Some(reason) = self.promotion_blocker()
         {
-            // Logged once, on first learning that the set has had a master.
             tracing::info!("{reason}");
         }
         !is_elected || self.election_blocker().is_none()
     }
 
-    /// Why this broker must not be elected. A set's first master is never blocked, since there is no broker to get
-    /// users from.
+    /// Why this broker must not be elected.
     pub(super) fn election_blocker(&self) -> Option<String> {
         let had_master = self.users.as_ref()?.set_had_master.load(Ordering::Relaxed);
         had_master.then(|| self.promotion_blocker())?

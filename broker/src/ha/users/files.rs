@@ -13,23 +13,18 @@ const QUARANTINE_PREFIX: &str = "users.json.kept-";
 
 /// Identifies the users that a broker has last sent to a slave, or received from a master.
 ///
-/// A slave may overwrite its users with its master's, without quarantining them, on two conditions. Its users must
-/// still match `digest`, which shows that nobody has changed them here. And the incoming revision must have a higher
-/// `number`.
+/// A slave may replace its users without quarantining them if they still match `digest` and the incoming revision has a
+/// higher `number`.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Revision {
     /// The first revision is 1. Each later number is at least the end offset of the master's log when these users were
-    /// sent. So revisions can be compared with log offsets: see `unconfirmed`.
+    /// sent, so revisions can be compared with log offsets.
     pub(super) number: i64,
     pub(super) digest: String,
 }
 
 impl Revision {
     /// Returns this revision with a digest that matches no users, so that the current users count as local changes.
-    ///
-    /// After a failover, a slave may find that the new master lacks its log from some offset on. If `number` is at or
-    /// above that offset, the master may lack these users too. The slave then calls this, so that they are quarantined
-    /// before the master's users replace them.
     pub(super) fn unconfirmed(self) -> Self {
         Self {
             digest: "unconfirmed".to_owned(),

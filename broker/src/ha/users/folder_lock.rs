@@ -1,5 +1,5 @@
-//! A file lock that keeps a slave from sharing the folder of `users.json` with another broker. A slave keeps that file
-//! equal to its master's, so it would overwrite any change that the other broker made.
+//! A file lock that keeps a slave from sharing the folder of `users.json` with another broker. A slave keeps
+//! `users.json` equal to its master's, so it would overwrite the other broker's changes.
 
 use std::fs::{File, TryLockError};
 

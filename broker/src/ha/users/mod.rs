@@ -8,12 +8,11 @@
 //! 2. The master sends a slave the changed users before any data that it has read from the log after the change.
 //! 3. The slave stores the users before it appends or acknowledges that log data.
 //!
-//! So every broker that has the marker has the change. Waiting for slaves, the in-sync set and elections all depend
-//! only on the log, and need to know nothing of users. A slave always replaces all its users by the master's, which
-//! also undoes unconfirmed changes of a former master.
+//! So every broker that has the marker has the change. The waits for slaves, the in-sync set and elections therefore
+//! depend only on the log. A slave always replaces all its users by the master's, which also undoes unconfirmed changes
+//! of a former master.
 //!
-//! The *active* users are those that access control enforces. Each version of the users that a master sends has a
-//! *revision* number, derived from the end of the master's log at that time.
+//! The *active* users are those that access control enforces.
 
 mod catalog;
 mod change;
@@ -70,8 +69,7 @@ pub(crate) struct ReplicatedUsers {
 struct State {
     /// `None` until users were sent to a slave or received from a master.
     revision: Option<Revision>,
-    /// The last users that were found equal to the catalog's. While they are still the active ones, no comparison is
-    /// needed.
+    /// The last users that were found equal to the catalog's. While they are active, they need not be compared again.
     applied_from_catalog: Weak<Users>,
 }
 
@@ -83,8 +81,8 @@ impl ReplicatedUsers {
         config: &BrokerConfig,
     ) -> Option<Arc<Self>> {
         let control = control.filter(|control| control.users().is_ok())?.clone();
-        // Masters with configured roles may share a `users.json` that lies outside their stores. In any other case no
-        // other broker writes the file, so an outside change must be an operator's edit.
+        // Masters with configured roles may share a `users.json` that lies outside their stores. In every other case
+        // this broker is the file's only writer, so an outside change must be an operator's edit.
         if config.is_slave()
             || config
                 .users_file()

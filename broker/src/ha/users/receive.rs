@@ -1,5 +1,5 @@
-//! The slave's side of replicating ACL users: receives the master's users on the replication connection, and stores
-//! them in `users.json` before it appends any later log data. Local edits of that file are reverted.
+//! The slave's side of replicating ACL users. It stores the master's users in `users.json`, and reverts local edits of
+//! that file.
 //!
 //! The loop that reads the connection drives a `UserReceiver`:
 //!
@@ -55,8 +55,8 @@ enum Phase {
     /// requested.
     MustFetch,
     MustStore(Received),
-    /// The master's users are stored. `stored` holds the users that were active right afterwards. A difference from
-    /// them shows a local edit.
+    /// The master's users are stored. `stored` holds the users that were active right afterwards, to detect a local
+    /// edit.
     Stored {
         received: Received,
         stored: Arc<Users>,
@@ -75,8 +75,8 @@ pub(in crate::ha) struct UserReceiver<'b> {
 
 impl<'b> UserReceiver<'b> {
     pub(in crate::ha) fn new(ha: &'b Replication) -> Self {
-        // A master also receives a log when it recovers it from a slave after a power cut. It expects no users then,
-        // because its own are on disk.
+        // A master also receives a log, when it recovers its own from a slave after a power cut. It expects no users
+        // then, because it has them on disk.
         let expects_users = ha.users.is_some() && ha.config.get().is_slave();
         Self {
             ha,
@@ -147,7 +147,7 @@ impl<'b> UserReceiver<'b> {
         match std::mem::replace(&mut self.phase, Phase::Idle) {
             Phase::MustFetch => {
                 if let Some(master_users) = self.fetch().await? {
-                    // Users that had to be requested have no revision, so they get 0.
+                    // Fetched users have no revision, so they get 0.
                     may_block(|| {
                         users.replace_with_master_users(master_users, 0, self.ha.is_new_slave())
                     })?;
@@ -178,8 +178,8 @@ impl<'b> UserReceiver<'b> {
         Ok(())
     }
 
-    /// Requests the users from a master of an earlier release, which does not replicate them. They would otherwise be
-    /// lost in a rolling upgrade, when this slave becomes master and sends its own users to the old master. Returns
+    /// Requests the users from a master of an earlier release, which does not replicate them. Otherwise a rolling
+    /// upgrade would lose them, when this slave becomes master and sends its own users to the old master. Returns
     /// `None` if the master's address is unknown or the master has no ACL 2.0.
     async fn fetch(&self) -> Result<Option<Users>, ReceiveError> {
         let Some(master_addresses) = self.ha.master.places() else {
@@ -260,8 +260,7 @@ impl ReplicatedUsers {
         }
         replace_users(&self.control, master_users).inspect_err(|_| {
             // The file could not be written, but changes and deletions of users are active in memory. Record the active
-            // users as the preceding revision, so that the next attempt does not mistake them for local changes and
-            // quarantine them.
+            // users as the preceding revision, so that the next attempt does not quarantine them as local changes.
             state.revision = Some(Revision {
                 number: number.saturating_sub(1),
                 digest: self.active().digest(),
@@ -274,9 +273,9 @@ impl ReplicatedUsers {
         Ok(())
     }
 
-    /// Called when the master turns out to lack this slave's log from `offset` on. If the local users have a revision
-    /// at or after that offset, the master may lack them too. They are then marked as local changes, so that they are
-    /// quarantined before being replaced. Blocks on disk I/O.
+    /// Called when the master turns out to lack this slave's log from `offset` on. If the revision of the local users
+    /// is at or above that offset, the master may lack these users too. They then count as local changes, and are
+    /// quarantined before they are replaced. Blocks on disk I/O.
     pub(in crate::ha) fn mark_unconfirmed_from(&self, offset: i64) {
         let mut state = self.state.lock();
         if let Some(last) = state.revision.clone().filter(|last| last.number >= offset) {
@@ -285,7 +284,7 @@ impl ReplicatedUsers {
         }
     }
 
-    /// Returns when this slave has activated revision `number` of its master's users, or a later one.
+    /// Waits until this slave has activated revision `number` of its master's users, or a later one.
     pub(crate) async fn wait_for_revision(&self, number: i64) {
         // `self` owns the sender, so this cannot fail.
         let _ = self

@@ -17,11 +17,10 @@ use crate::ha::slave_access::SlaveAccount;
 use super::ReplicatedUsers;
 use super::files::Revision;
 
-/// One revision of the users, ready to be sent.
 pub(crate) struct Snapshot {
     users: Arc<Users>,
     pub(crate) revision: i64,
-    /// The hash of the admin request that last changed the users, by which a repeat of that request is recognised.
+    /// The hash of the admin request that last changed the users.
     last_request: i64,
 }
 
@@ -45,10 +44,9 @@ impl ReplicatedUsers {
         let number = match &state.revision {
             None => 1,
             Some(last) if last.digest == digest => last.number,
-            // The users have changed. They are not in the commit log, so truncating the log after a failover does not
-            // undo their change. The revision number therefore says where in the log the change belongs. For example, a
-            // slave that has revision 900 and truncates its log at 800 knows that its users stem from the discarded
-            // history.
+            // The users are not in the commit log, so truncating the log after a failover does not undo their change.
+            // The revision number therefore says where in the log the change belongs. For example, a slave that has
+            // revision 900 and truncates its log at 800 knows that its users come from the discarded history.
             Some(last) => self.log.end().max(last.number.saturating_add(1)),
         };
         self.files
@@ -90,8 +88,8 @@ struct Subscription {
 }
 
 impl UserSender {
-    /// `account` is the one with which the slave has authenticated. Even if the slave wants no users, its account is
-    /// added to `slave_accounts`. That list tells the master which accounts replication depends on.
+    /// `account` is the one with which the slave has authenticated. It is added to `slave_accounts` even if the slave
+    /// wants no users, because replication still depends on it.
     pub(in crate::ha) fn new(
         users: Option<&Arc<ReplicatedUsers>>,
         account: Option<&Arc<SlaveAccount>>,
