@@ -21,7 +21,7 @@ use super::Log;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DurabilityWait {
     pub(crate) needs_fsync: bool,
-    /// Deadline of the wait for slaves. `None` if the records do not wait for slaves.
+    /// `None` if the records do not wait for slaves.
     slave_deadline: Option<Instant>,
     /// Replication is required, but no slave is available.
     pub(crate) lacks_slave: bool,
@@ -33,7 +33,7 @@ impl DurabilityWait {
     }
 }
 
-/// The outcome of a wait: `SUCCESS`, `FLUSH_DISK_TIMEOUT` or `FLUSH_SLAVE_TIMEOUT`, or an error if the disk has failed.
+/// `SUCCESS`, `FLUSH_DISK_TIMEOUT` or `FLUSH_SLAVE_TIMEOUT`, or an error if the disk has failed.
 pub(crate) type WaitOutcome = Result<i32, Refusal>;
 
 impl Log {
@@ -133,8 +133,8 @@ impl Log {
     }
 }
 
-/// The durability requirements of a change other than a send. They come from the configuration before the change.
-/// Otherwise a master that becomes a slave meanwhile would conclude that it need not wait for replication.
+/// The durability requirements of a change other than a send. They come from the configuration before the change,
+/// because a master that becomes a slave meanwhile must still wait for replication.
 #[derive(Clone)]
 pub(crate) struct Durability {
     config: Arc<BrokerConfig>,
@@ -199,8 +199,7 @@ impl Durability {
     }
 }
 
-/// A change that is appended, but may not be durable yet. Its request is answered once it is. The fields are the
-/// durability requirements and the log offset at which the change ends.
+/// A change that is appended, but may not be durable yet. Holds its requirements and the log offset at which it ends.
 #[must_use = "the answer has to wait for it"]
 pub(crate) struct PendingChange(Option<(Durability, i64)>);
 

@@ -14,7 +14,7 @@ use crate::state::Tables;
 
 use super::Log;
 
-/// If an export takes time `t`, the table's next export starts no sooner than `THROTTLE_FACTOR * t` after it began.
+/// If an export takes time `t`, the table's next export starts at least `THROTTLE_FACTOR * t` after this one began.
 const THROTTLE_FACTOR: u32 = 20;
 
 #[derive(Clone, Copy)]
@@ -73,8 +73,8 @@ impl Log {
         if self.next_export(file) > started {
             return;
         }
-        // The offset tables have no version. In its place, the consumer offsets use their count of changes, and the
-        // delay offsets use their sum.
+        // The offset tables have no version. The consumer offsets use their count of changes instead, and the delay
+        // offsets use their sum.
         let version_from_counter = |counter| DataVersion {
             counter,
             timestamp: 0,
@@ -126,7 +126,7 @@ impl Log {
         self.save_filters();
     }
 
-    /// Saves the consumer groups' SQL filters, dropping those that have had no consumer for `filterDataCleanTimeSpan`.
+    /// Saves the SQL filters, except those that have had no consumer for `filterDataCleanTimeSpan`.
     fn save_filters(&self) {
         let keep_ms = self.config.get().broker.filter_data_clean_time_span;
         self.tables().filters.save(self.clock.now_ms(), keep_ms);

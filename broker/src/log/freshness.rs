@@ -1,14 +1,13 @@
 //! Keeps a slave of an elected master from serving consumers until it has caught up.
 //!
 //! A slave may start with a very old store. While it replays its master's history, it can have the messages and offsets
-//! of a topic that was since deleted and created again. A consumer that read such an offset would go on from it at the
-//! master, and skip messages of the new topic.
+//! of a topic that was since deleted and created again. A consumer that read such an offset would continue from it at
+//! the master, and skip messages of the new topic.
 //!
 //! A slave that has caught up and then loses its master still serves its copy, however old that becomes.
 
 use super::Log;
 
-/// How the queues and tables of an elected set's member relate to those of its master.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Freshness {
     /// This broker has neither copied a master nor been master since its start.
@@ -17,8 +16,7 @@ pub(super) enum Freshness {
     /// The queues and tables do not yet cover the log up to `master_end`, where the master's log ended when this slave
     /// connected.
     CatchingUp { master_end: i64 },
-    /// The queues and tables have caught up with the last master. This lasts while the set has no master, so that
-    /// consumers can read on.
+    /// The queues and tables have caught up with the last master.
     CaughtUp,
 }
 
@@ -30,7 +28,7 @@ impl Freshness {
 
 impl Log {
     /// Whether this slave must give consumers neither messages nor offsets yet. Always false in a set with configured
-    /// roles: no election replaces its lost master, so consumers depend on whatever the slave has.
+    /// roles, because no election replaces a lost master there, and consumers then depend on whatever the slave has.
     pub(crate) fn has_yet_to_catch_up(&self) -> bool {
         let config = self.config.get();
         config.is_slave()

@@ -1,4 +1,4 @@
-//! At startup, imports the tables from the JSON files in `config/` that are foreign (see `exports`).
+//! Imports the foreign JSON files in `config/` (see `exports`) into the tables at startup.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -30,8 +30,8 @@ pub(crate) fn import_files(
 ) -> Result<(), AtomicFileError> {
     let exports = &journal.log().exports;
     let tables = journal.tables();
-    // A missing checksum file means that this is the first start after an upgrade. If the latest master has written
-    // journal records to this log, this broker was the slave of an already upgraded master. Its files then lag behind
+    // Without a checksum file, this is the first start after an upgrade. If the latest master has written journal
+    // records to this log, this broker was the slave of an already upgraded master. This broker's files then lag behind
     // the journal, and must not be imported.
     if !exports.has_checksum_file()
         && journal
@@ -111,8 +111,7 @@ fn list_changes(json_path: &str, before: &Value, after: &Value, changes: &mut Ve
     }
 }
 
-/// Returns true if a foreign file is to replace its table. Otherwise keeps a copy of the file as `*.json.refused`. Logs
-/// the decision.
+/// Returns true if a foreign file is to replace its table. Otherwise keeps a copy of the file as `*.json.refused`.
 fn accept_or_quarantine(name: &str, path: &Path, log: &StoreLog, config: &BrokerConfig) -> bool {
     let Some(reason) = validation_error(name, path)
         .or_else(|| reason_to_refuse_edits(log, config).map(str::to_owned))
@@ -153,8 +152,7 @@ fn reason_to_refuse_edits(log: &StoreLog, config: &BrokerConfig) -> Option<&'sta
     }
 }
 
-/// The reason why a file is invalid, or `None` if it is valid or unreadable. The file's backup is not tried, because it
-/// is older than the journal.
+/// `None` if the file is valid or unreadable. Its backup is not tried, because the backup is older than the journal.
 fn validation_error(name: &str, path: &Path) -> Option<String> {
     let bytes = std::fs::read(path).ok()?;
     let json = user_text::decode(&bytes);
@@ -176,8 +174,7 @@ fn validation_error(name: &str, path: &Path) -> Option<String> {
         .or_else(|| lacks_table().then(|| format!("it has no {table}")))
 }
 
-/// Rebuilds `table`. It starts from the `built_in` items, applies the file, and then applies any change logs of
-/// releases up to 0.1.1.
+/// Rebuilds `table` from the `built_in` items, then the file, and then any change logs of releases up to 0.1.1.
 fn import_table<V: Item>(
     exports: &Exports,
     name: &str,

@@ -8,16 +8,15 @@ pub(super) struct ClockHistory {
     pub(super) last_seen_ms: i64,
     /// Set from a clock step until the broker trusts its wall clock again.
     pub(super) step: Option<ClockStep>,
-    /// The ranges of the commit log that were written while the clock was behind, and by how much their timestamps are
-    /// too early.
+    /// The ranges of the commit log whose timestamps are too early, and by how much.
     pub(super) corrections: Corrections,
     /// The random id under which the journal lists this broker's corrections.
     pub(super) member_id: Option<i64>,
     pub(super) boot: Option<Boot>,
     /// The `fileReservedTime` with which the broker last ran. The next start uses it to recognise a deliberate change.
     pub(super) retention_hours: Option<i64>,
-    /// An upper bound on when an ordered consumer last renewed a queue lock. Renewals are not in the commit log, so
-    /// after a restart an unreplicated broker counts its locks as renewed at this time. `None` if no queue is locked.
+    /// An upper bound on when a queue lock was last renewed. Renewals are not in the commit log, so after a restart an
+    /// unreplicated broker counts its locks as renewed at this time. `None` if no queue is locked.
     pub(super) locks_renewed_ms: Option<i64>,
 }
 

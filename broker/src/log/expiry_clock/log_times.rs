@@ -1,5 +1,5 @@
 //! Decides which part of the commit log was written under a longer `fileReservedTime` than this broker's, and is
-//! therefore kept longer. This file does no I/O.
+//! therefore kept longer. Does no I/O.
 //!
 //! Suppose that a master keeps messages for 168 hours, and a broker configured with 72 takes over at log offset 5000.
 //! It must not delete the older messages early. So masters record a list of `RetentionPeriod`s in the journal, each of
@@ -38,9 +38,8 @@ pub(super) enum Predecessor {
 /// Where this broker's `fileReservedTime` comes from.
 pub(super) struct RetentionOrigin {
     pub(super) predecessor: Predecessor,
-    /// If an admin request has changed `fileReservedTime`: the periods that were in the journal at that moment. The
-    /// request takes effect before the journal records it. So while the journal still has these periods, they are
-    /// outdated and are ignored.
+    /// The periods that were in the journal when an admin request changed `fileReservedTime`, if one has. The request
+    /// takes effect before the journal records it, so these periods are ignored while the journal still has them.
     pub(super) overridden: Option<Vec<RetentionPeriod>>,
 }
 
@@ -88,10 +87,10 @@ impl RetentionOrigin {
     }
 
     /// The periods that apply to a slave whose role is configured, not elected. Closed periods apply. The master's open
-    /// period normally does not, since the slave may deliberately keep less on a smaller disk.
+    /// period normally does not, since a slave with a smaller disk may deliberately keep less.
     ///
-    /// It does apply if an admin request has set it: that request may have been meant for this slave too, and have
-    /// failed to reach it.
+    /// The open period does apply if an admin request has set it, because that request may have been meant for this
+    /// slave too, and have failed to reach it.
     pub(super) fn periods_for_slave(&self, recorded: &[RetentionPeriod]) -> Vec<RetentionPeriod> {
         let applies = |period: &RetentionPeriod| {
             (period.is_set_by_admin || period.end_offset != RetentionPeriod::OPEN)

@@ -9,7 +9,7 @@
 //! Corrections and retention periods are replicated through the journal.
 //!
 //! A background task runs once a second (a *tick*) and saves the clock's history to `clock.txt`. That file also records
-//! when ordered consumers last renewed their queue locks, so that the locks expire on time after a restart.
+//! when queue locks were last renewed, so that they expire on time after a restart.
 
 mod history;
 mod log_times;
@@ -61,7 +61,7 @@ pub(crate) struct ExpiryClock {
 }
 
 impl ExpiryClock {
-    /// Reads the history, and registers this clock with the store's cleaner, which deletes expired log files.
+    /// Reads the history, and registers this clock with the store's cleaner.
     pub(super) fn open(
         config: Arc<Config<BrokerConfig>>,
         clock: Clock,
@@ -89,9 +89,8 @@ impl ExpiryClock {
             }]));
         }
         let is_restored = settings.store.store_path_root_dir.join(RESTORED).exists();
-        // The effect of a lower `fileReservedTime` depends on who wrote the existing log. If this broker's last run
-        // did, the operator has lowered the setting on purpose, and it may apply to existing messages. Another broker's
-        // messages keep their retention.
+        // If this broker's last run wrote the existing log, a lower `fileReservedTime` is deliberate, and may apply to
+        // existing messages. Another broker's messages keep their retention.
         let predecessor = match history.as_ref().and_then(|history| history.retention_hours) {
             Some(hours) => Predecessor::LastRun { hours },
             None if is_restored => Predecessor::OtherBroker,
@@ -168,7 +167,7 @@ impl ExpiryClock {
         let offsets = log.min_offset().get()..log.max_offset().get();
         let mut origin = self.retention_origin.lock();
         // Once the journal has other periods, it has recorded the admin request that set `overridden`. Clear the field,
-        // or the old periods would be ignored again if they were ever recorded anew.
+        // so that the old periods are not ignored if they are ever recorded again.
         origin.overridden.take_if(|periods| *periods != recorded);
         if !config.is_slave() {
             origin.periods_for_master(&recorded, config.store.file_reserved_time, offsets)
@@ -189,8 +188,8 @@ impl ExpiryClock {
         (hours > self.config.get().store.file_reserved_time).then_some(hours)
     }
 
-    /// For a new master: the latest time at which a consumer may have renewed its queue lock. Renewals are not
-    /// replicated, so this is an upper bound.
+    /// For a new master: an upper bound on when a queue lock was last renewed. The exact time is unknown, because
+    /// renewals are not replicated.
     pub(crate) fn last_lock_renewal_ms(&self) -> i64 {
         let now_ms = self.clock.now_ms();
         // The saved time is valid only if no other broker can have been master since. A store without epochs was never
@@ -290,8 +289,7 @@ fn as_if_stored_now(clock: &Clock, store: &Store) -> Correction {
     }
 }
 
-/// Whether `clock` is the system clock. A manual test clock cannot be compared with the name servers, which always use
-/// the system clock.
+/// A manual test clock cannot be compared with the name servers, which always use the system clock.
 fn is_system_clock(clock: &Clock) -> bool {
     clock.manual_ms().is_none()
 }

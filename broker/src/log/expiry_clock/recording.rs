@@ -30,9 +30,8 @@ impl Log {
         );
     }
 
-    /// Called after an admin request has set `fileReservedTime`, which overrides the recorded periods. They are marked
-    /// as `overridden`, so that the new value applies at once even if writing it to the journal fails. A later tick
-    /// repeats the write.
+    /// Called after an admin request has set `fileReservedTime`. The new value overrides the recorded periods at once,
+    /// even if writing it to the journal fails. A later tick repeats the write.
     pub(crate) fn on_retention_set_by_request(&self) {
         let recorded = self.tables().expiry.retention_periods();
         self.expiry_clock.retention_origin.lock().overridden = Some(recorded);
@@ -72,8 +71,8 @@ impl Log {
         let mut writer = self.writer()?;
         for edit in self.pending_expiry_edits() {
             if !writer.is_from_log() {
-                // The journal has no snapshot of the tables yet: a broker that was never used keeps its log empty.
-                // Change only the table, so that the first snapshot includes the edit.
+                // The journal has no snapshot yet, because a broker that was never used keeps its log empty. Change
+                // only the table, and the first snapshot will include the edit.
                 self.tables().expiry.apply(edit);
                 continue;
             }
@@ -81,8 +80,8 @@ impl Log {
             match edit {
                 ExpiryEdit::Corrections { .. } => {
                     // While the clock is behind, every new record extends the last correction, including the record
-                    // just written. Recording that extension would extend it again, without end. So the monitor asks
-                    // for no new record while the log still ends at this offset.
+                    // just written. Recording that extension would extend the correction again, without end. So the
+                    // monitor asks for no new record while the log still ends at this offset.
                     self.expiry_clock.monitor.lock().recorded_end = writer.end()
                 }
                 ExpiryEdit::RetentionPeriods(periods) if periods.len() > 1 => tracing::warn!(

@@ -1,5 +1,4 @@
-//! Decides whether the wall clock can be trusted for expiring messages, by comparing it with the monotonic clock, the
-//! name servers and the timestamps in the log. This file does no I/O.
+//! Decides whether the wall clock can be trusted for expiring messages. Does no I/O.
 //!
 //! A message's age is the wall clock minus its timestamp, so a clock that jumps a week ahead would expire a week of
 //! messages early. There are two defences:
@@ -10,9 +9,9 @@
 //! - Once expiry resumes, a correction keeps the jump from making messages look older. It says that the timestamps in a
 //!   range of the log may be up to `behind_ms` too early, and that all those messages were stored by `latest_ms`.
 //!
-//! Each source of time covers a case that the others miss. The monotonic clock reveals a jump, but only within one boot
-//! of the machine. The name servers reveal a clock that was wrong from the boot on. The log's timestamps reveal to a
-//! slave that its master's clock went back.
+//! The wall clock is compared with three sources of time, each of which covers a case that the others miss. The
+//! monotonic clock reveals a jump, but only within one boot of the machine. The name servers reveal a clock that was
+//! wrong from the boot on. The log's timestamps reveal to a slave that its master's clock went back.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -84,10 +83,9 @@ impl fmt::Display for Suspension {
 }
 
 pub(super) struct ClockMonitor {
-    /// The state that is saved across restarts.
     pub(super) history: ClockHistory,
     last_sample: Sample,
-    /// When the probation of the last step ends, by the monotonic clock.
+    /// On the monotonic clock.
     probation_end_ms: i64,
     /// The wall clock of each name server, with this broker's monotonic clock at its answer.
     name_servers: BTreeMap<String, ClockReading>,
@@ -140,8 +138,8 @@ impl ClockMonitor {
     /// Classifies the wall-clock time that has passed since the last run as a step, as real downtime, or as unconfirmed
     /// downtime. Unconfirmed downtime adds nothing to the age of messages until a name server confirms it.
     fn record_downtime(&mut self, downtime_ms: i64, now: Sample) {
-        // Count the downtime as a step if it is implausible, or if a step was still unresolved: the clock may have been
-        // set right during the stop.
+        // Count the downtime as a step if it is implausible. Also do so if a step was still unresolved, because the
+        // clock may have been set right while the broker was stopped.
         if self.history.step.is_some() || !(-TOLERANCE_MS..=MAX_DOWNTIME_MS).contains(&downtime_ms)
         {
             self.record_step(downtime_ms, now.clock);
@@ -191,7 +189,7 @@ impl ClockMonitor {
             .filter(|boot| Some(boot.id) == self.boot_id)
     }
 
-    /// Saves the wall time at which the monotonic clock was 0. A restart within this boot uses it to detect a step.
+    /// Saves the wall time at which the monotonic clock was 0, so that a restart within this boot can detect a step.
     fn record_boot(&mut self, now: ClockReading) {
         let wall_ms = self
             .latest_known_time_ms(now)
@@ -235,7 +233,6 @@ impl ClockMonitor {
         })
     }
 
-    /// Checks a new sample for steps. Returns a calculator for ages, or why expiry is suspended.
     pub(super) fn observe(&mut self, now: Sample) -> Result<AgeCalculator, Suspension> {
         let step_ms = ahead_ms(now.clock, self.last_sample.clock);
         if step_ms.abs() > TOLERANCE_MS {
@@ -270,8 +267,7 @@ impl ClockMonitor {
         }
     }
 
-    /// Records the time that a name server has sent. `wall_ms` is `None` for name servers of RocketMQ and of earlier
-    /// releases, which send none.
+    /// `wall_ms` is `None` for name servers of RocketMQ and of earlier releases, which send no time.
     pub(super) fn record_name_server_time(
         &mut self,
         server: &str,

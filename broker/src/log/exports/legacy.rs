@@ -18,7 +18,7 @@ use minimq_protocol::crc::body_crc;
 use crate::state::{Entries, Item};
 
 struct Line<'l> {
-    /// Version of the table before the change.
+    /// The table's version before the change.
     before: DataVersion,
     removes: bool,
     json: &'l [u8],
@@ -47,8 +47,8 @@ impl<'l> Line<'l> {
     }
 }
 
-/// Applies the changes in the journal files of `table_file` to `items`. `version` is the table file's version, if that
-/// file exists; changes that the table file already contains are skipped. Returns the version after the last change.
+/// Applies the journal files of `table_file` to `items`, and skips the changes that the table file already contains.
+/// `version` is the table file's version, if that file exists. Returns the version after the last change.
 pub(crate) fn replay<V: Item>(
     table_file: &Path,
     mut version: Option<DataVersion>,

@@ -2,8 +2,8 @@
 //! has written. At startup, a foreign file may be imported, and then replaces its table. An export is not imported,
 //! since the journal has the same data.
 //!
-//! `config/exported.properties` lists the CRC-32 of each export. It is updated before the export is written, with the
-//! checksums of both the old and the new content, so that a crash in between does not make the export look foreign.
+//! `config/exported.properties` lists the CRC-32 of each export. Before an export is written, both its old and its new
+//! checksum are listed, so that a crash in between does not make it look foreign.
 //!
 //! The files are *covered* while the journal has all their data. Only then are checksums listed. The checksum file
 //! has three states:
@@ -43,9 +43,8 @@ type Checksums = BTreeMap<&'static str, Vec<u32>>;
 #[derive(Debug)]
 pub(crate) struct Exports {
     folder: PathBuf,
-    /// `None` if there is no checksum file, which means that this release has never run on the store.
+    /// `None` if there is no checksum file.
     checksums: Mutex<Option<Checksums>, { rank::FILE }>,
-    /// Whether the journal contains all data in the JSON files. Otherwise the next start has to import them.
     is_covered_by_journal: AtomicBool,
 }
 
@@ -120,7 +119,7 @@ impl Exports {
         self.is_covered_by_journal.load(Ordering::Acquire)
     }
 
-    /// Records that the journal contains all data in the JSON files, so that no start imports them unless they change.
+    /// Records that the journal has all data of the files, so that no start imports them unless they change.
     pub(crate) fn mark_covered_by_journal(&self) -> Result<(), AtomicFileError> {
         let mut checksums = self.checksums.lock();
         let mut current = Checksums::new();
@@ -173,8 +172,6 @@ impl Exports {
         if old == Some(new) {
             return Ok(());
         }
-        // List the new content only if the journal has it too. Otherwise the file must look foreign, so that the next
-        // start imports it.
         if let Some(checksums) = checksums.as_mut().filter(|_| self.is_covered_by_journal()) {
             checksums.insert(name, old.into_iter().chain([new]).collect());
             self.write_checksum_file(checksums)?;
