@@ -19,8 +19,7 @@ use super::Log;
 const LOW_SPACE_FILES: i64 = 4;
 
 impl Log {
-    /// Makes the next tick write a snapshot, for example for a slave whose log has no snapshot, or because journal
-    /// records are damaged.
+    /// Makes the next tick write a snapshot.
     pub(crate) fn request_snapshot(&self) {
         self.snapshot_requested.store(true, Ordering::Release);
     }
@@ -51,8 +50,8 @@ impl Log {
         self.archive_from.store(from, Ordering::Release);
     }
 
-    /// Tells retention from which offset on it must keep the log. The snapshot, the archive and the waiting messages
-    /// each need the log from some offset on, and the lowest offset counts.
+    /// Tells retention from which offset on it must keep the log: the lowest one that the snapshot, the archive or a
+    /// waiting message needs.
     ///
     /// - `reserve` is called with the maximum size of the next snapshot, to reserve disk space for it.
     /// - `others_keep_from` is called with the offset up to which the log is flushed and replicated. It returns the
@@ -68,8 +67,8 @@ impl Log {
         self.journal.try_with_retention_needs(|needs| {
             let durable_end = log.flushed_offset().min(log.dispatch_limit()).get();
             let snapshot_from = match needs.snapshot {
-                // The latest snapshot is not durable yet. A power cut or a failover may still remove it, and then the
-                // one before it is needed, so leave the retention limit unchanged.
+                // The latest snapshot is not durable yet. If a power cut or a failover removes it, the previous
+                // snapshot is needed, so leave the retention limit unchanged.
                 Some(snapshot) if snapshot.end > durable_end => None,
                 Some(snapshot) => Some(snapshot.start),
                 // No snapshot yet. Keep the log that is not dispatched yet: it may hold a first snapshot that this
@@ -105,9 +104,9 @@ impl Log {
                 read_to,
                 is_from_log,
             } => {
-                // `Following` is a slave, or a master that has yet to make its journal writable. Such a master always
-                // has work. A slave has work if the journal's queue has unread records, or if the next tick would
-                // mark it as caught up with its master (see `freshness`).
+                // This is a slave, or a master that has yet to make its journal writable and so always has work. A
+                // slave has work if the journal's queue has unread records, or if the next tick would mark it as caught
+                // up (see `freshness`).
                 let dispatched = self.store.dispatcher().position().get();
                 let queue = self.store.queues().get(JOURNAL_TOPIC, 0);
                 is_from_log && exports_are_uncovered
@@ -140,9 +139,9 @@ impl Log {
             || writer.is_snapshot_due(self.store.log().file_size(), blocks_retention)
     }
 
-    /// Whether the disk is nearly full and the snapshot pins the oldest log file. A new snapshot is then written before
-    /// that file is due for deletion, because by then growing consume queues may have used up the space reserved for
-    /// the snapshot.
+    /// Whether the disk is nearly full and the snapshot pins the oldest log file. A new snapshot is then written early.
+    /// By the time the file is due for deletion, growing consume queues may have used up the space reserved for the
+    /// snapshot.
     fn will_soon_block_retention(&self, writer: &Writer<'_, StoreLog>) -> bool {
         let log = self.store.log();
         internal::free_log_bytes(&self.store) < LOW_SPACE_FILES * log.file_size()

@@ -1,7 +1,5 @@
 //! The layer through which the broker writes to the commit log. It combines the store, the journal, and the waits for
 //! fsync and replication. The journal is the only way to change the tables.
-//!
-//! A waiting message or the newest snapshot *pins* its log file, which then cannot be deleted.
 
 mod catch_up;
 mod complete;
@@ -58,14 +56,12 @@ pub(crate) struct Log {
     /// When a backup of this log last succeeded, in ms since 1970. It is 0 if none has since the start.
     pub(crate) last_backup_ms: AtomicI64,
     pub(crate) standby: standby::StandbyWatch,
-    /// Whether this broker, as a slave, has caught up with its master.
     freshness: Mutex<Freshness>,
-    /// Why the last tick of the periodic `maintenance` failed, if it did.
+    /// Why the last tick of `maintenance` failed.
     tick_error: Mutex<Option<String>>,
     snapshot_requested: AtomicBool,
     /// The log from this offset on must be kept, because it is not uploaded to the archive yet.
     archive_from: AtomicI64,
-    /// How much of the log a slave wants to delete. Only the master can unpin it.
     slave_deletion_request: Mutex<Option<old_files::DeletionRequest>>,
 }
 
@@ -137,7 +133,6 @@ impl Log {
         Ok(())
     }
 
-    /// The message for operators while a fence closes this site.
     pub(crate) fn fence_notice(&self) -> Option<String> {
         self.catch_up.is_fenced().then(|| FENCED.to_owned())
     }
@@ -167,8 +162,8 @@ impl Log {
             .map_err(|error| Refusal::from_append_error(&self.store, &error))
     }
 
-    /// Whether this master may have lost the end of its log in a power cut, and has to copy it back from its slaves
-    /// before it admits them.
+    /// Whether this master may have lost the end of its log in a power cut, and has to copy that end back from its
+    /// slaves before it admits them.
     pub(crate) fn must_restore(&self) -> bool {
         slaves::must_restore(&self.config.get(), &self.store)
     }

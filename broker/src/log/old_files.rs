@@ -1,8 +1,7 @@
 //! Tracks which old files of the commit log are due for deletion, on this broker and on its slaves.
 //!
-//! Records that are still needed, such as waiting messages or the newest snapshot, *pin* their file: it cannot be
-//! deleted. Only the master can unpin it, for example by copying those records to the end of the log. A slave may have
-//! a smaller disk and need to delete sooner, so it sends the master a `DeletionRequest`.
+//! Only the master can unpin a file, for example by copying the records that pin it to the end of the log. A slave may
+//! have a smaller disk and need to delete sooner, so it sends the master a `DeletionRequest`.
 
 use std::time::Duration;
 
@@ -35,8 +34,8 @@ impl Log {
     }
 
     pub(crate) fn record_slave_deletion_request(&self, below: i64) {
-        // Accept only an offset within the log. With an offset beyond the end, records copied to the end would still
-        // lie below it, and would be copied again and again.
+        // Ignore an offset beyond the end of the log. Records that are copied to the end would still lie below it, and
+        // would be copied again and again.
         if self.has_log_below(below) && below <= self.end() {
             let received = Instant::now();
             *self.slave_deletion_request.lock() = Some(DeletionRequest { below, received });

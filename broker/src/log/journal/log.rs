@@ -1,6 +1,5 @@
-//! The storage interface of the journal (`JournalLog`), and its implementation on the commit log (`StoreLog`). Journal
-//! records are ordinary records in queue 0 of an internal topic. Offsets are commit log offsets, unless they are called
-//! queue offsets.
+//! The journal's storage interface, and its implementation on the commit log. Journal records are ordinary records in
+//! queue 0 of an internal topic. Offsets are commit log offsets, unless they are called queue offsets.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::Range;
@@ -31,9 +30,8 @@ const MAX_BODY_LEN: usize = 256 << 10;
 /// Upper bound for the bytes that a record takes besides its body, including the end-of-file marker and the checksum
 /// (`SEAL_LEN`).
 pub(super) const RECORD_OVERHEAD: usize = 128 + SEAL_LEN;
-/// Maximum number of log bytes that a new master scans for copies of waiting messages. The scan recovers progress that
-/// is not in the journal yet. A master journals progress promptly, so this limit is reached only if a broker without a
-/// journal has continued the log.
+/// Maximum number of log bytes that a new master scans for copies of waiting messages. A master journals its progress
+/// promptly, so this limit is reached only if a broker without a journal has continued the log.
 const COPY_SCAN_LEN: i64 = 1 << 30;
 /// When the disk is full, `1 / RESERVE_DIVISOR` of a log file stays reserved for the journal.
 const RESERVE_DIVISOR: i64 = 16;
@@ -42,7 +40,6 @@ const NO_HOST: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::UNSPE
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReadLimit {
-    /// Up to the confirmed offset.
     Confirmed,
     End,
 }
@@ -51,8 +48,8 @@ pub(crate) enum ReadLimit {
 pub(crate) enum RecordBody {
     Intact(Bytes),
     Damaged,
-    /// Not a journal record: a producer sent it to this topic on a broker without a journal. A record whose log file is
-    /// deleted counts as foreign too. Skipping one hides no gap, because each journal record points to its predecessor.
+    /// A message that a producer sent to this topic on a broker without a journal, or a record whose log file is
+    /// deleted. Skipping it hides no gap, because each journal record points to its predecessor.
     Foreign,
 }
 
@@ -79,8 +76,8 @@ pub(crate) trait JournalLog {
     /// The range of the last confirmed record that begins below an offset.
     fn last_below(&self, below: i64) -> Result<Option<Range<i64>>, StoreError>;
 
-    /// The range of the journal's last record, if it was damaged and crash recovery has cut it off the log. No later
-    /// record reveals that gap, so it is remembered in a file.
+    /// The range of the journal's last record, if it was damaged and crash recovery has truncated it. No later record
+    /// reveals that gap, so it is remembered in a file.
     fn lost_tail(&self) -> Option<Range<i64>>;
 
     fn body(&self, range: &Range<i64>) -> Result<RecordBody, StoreError>;
@@ -113,7 +110,7 @@ pub(crate) trait JournalLog {
     /// The queue offset of the oldest half message. The journal forgets the ended transactions below it.
     fn min_half_offset(&self) -> i64;
 
-    /// Records that the journal now includes everything in the exports, so that later starts do not import them.
+    /// Records that the journal has all data of the exports, so that later starts do not import them.
     fn mark_exports_covered(&self) -> Result<(), Refusal>;
 }
 
@@ -169,8 +166,8 @@ impl StoreLog {
             let size = read_bytes(&self.store, gap.at..gap.at + 4).ok()??;
             Some(gap.at + i64::from(u32::from_be_bytes(*size.first_chunk()?)))
         };
-        // Prefer a damaged range that the store knows. Otherwise use the record's own range. If recovery has truncated
-        // the log before this record, begin the range at the end of the log.
+        // If the store knows no damaged range here, use the record's own range. If recovery has truncated the log
+        // before this record, begin the range at the end of the log.
         known
             .find(|part| part.contains(&gap.at))
             .or_else(|| Some(gap.at.min(self.end())..gap.end.or_else(stated_end)?))
@@ -239,8 +236,8 @@ impl StoreLog {
         Ok(ranges)
     }
 
-    /// If `record` commits a transaction, identifies that transaction through the half message that the record points
-    /// to. RocketMQ also records a commit in a separate op message, but that message may not have reached this log.
+    /// If `record` commits a transaction, identifies that transaction by the half message that the record points to.
+    /// RocketMQ also records a commit in an op message, but the op message may not have reached this log.
     fn commit_origin(&self, record: &RecordRef<'_>) -> Option<Origin> {
         let at = record.prepared_transaction_offset();
         if at <= 0 || transaction(record.sys_flag()) != TRANSACTION_COMMIT {

@@ -26,8 +26,7 @@ pub(crate) enum Content {
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Entry {
-    /// The epoch of the master that wrote the entry. Two logs are equal up to the last offset at which their epochs are
-    /// equal.
+    /// Two logs are equal up to the last offset at which their entries have the same epoch.
     pub(crate) epoch: i64,
     pub(crate) content: Content,
 }
@@ -46,7 +45,7 @@ pub(crate) struct MemoryLogState {
 }
 
 impl MemoryLogState {
-    /// Appends an entry. Once the log has `max_entries`, this fails as it would on a broker that is no longer master.
+    /// Once the log has `max_entries`, this fails as it would on a broker that is no longer master.
     pub(crate) fn push(&mut self, content: Content) -> Result<Range<i64>, Refusal> {
         let offset = self.entries.len();
         let epoch = self.epoch;

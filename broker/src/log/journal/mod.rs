@@ -3,8 +3,7 @@
 //! A master appends a change and then applies it (`writer`). When a broker starts, follows a master or becomes master,
 //! it loads the newest snapshot and applies the records after it (`reader`).
 //!
-//! The *progress* of waiting messages says which of them have been copied to their topics. It is applied first, and
-//! journaled later in batches:
+//! The progress of waiting messages is applied first, and journaled later in batches:
 //!
 //! 1. The master writes the marker `CopiesFollow`.
 //! 2. It appends copies, applies their progress to its tables, and buffers that progress.
@@ -55,8 +54,7 @@ pub(crate) struct Journal<L> {
     gap: watch::Sender<Option<Gap>>,
 }
 
-/// Where the content of the tables comes from. `Log` is the normal state, and the only one in which new records are
-/// applied one by one.
+/// `Log` is the normal state, and the only one in which new records are applied one by one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum TableSource {
     /// From files, or from a master without a journal. Records are ignored until a snapshot is loaded or written.
@@ -83,8 +81,8 @@ struct State {
     copies_from: Option<i64>,
     /// On a master: the progress of those copies, until it is written.
     buffered_progress: BufferedProgress,
-    /// The log offset after the last record that changed a consumer's queue lock. Lock requests wait until the log is
-    /// durable up to here.
+    /// The log offset after the last record that changed a queue lock. Lock requests wait until the log is durable up
+    /// to here.
     locks_end: i64,
     /// The records since the snapshot's start that could not be applied.
     gaps: Vec<Gap>,
@@ -139,8 +137,8 @@ impl<L: JournalLog> Journal<L> {
         &self.tables
     }
 
-    /// Locks the state. The holder may be blocked on disk I/O, so after a short try the wait moves into `may_block`,
-    /// where it holds up no other task.
+    /// The lock's holder may be blocked on disk I/O. So after a short try the wait moves into `may_block`, where it
+    /// holds up no other task.
     fn lock(&self) -> MutexGuard<'_, State, { rank::JOURNAL }> {
         let guard = self
             .state
@@ -222,14 +220,13 @@ impl<L: JournalLog> Journal<L> {
         change: Change,
         range: &Range<i64>,
     ) -> Result<(), StoreError> {
-        // If the change deletes messages: their topic, and the log offset below which they are deleted.
         let deleted = match &change {
             Change::TopicDeleted(_, topic) => Some((topic.clone(), range.end)),
             Change::MessagesDeleted { topic, below } => Some((topic.clone(), *below)),
             _ => None,
         };
-        // A replay of the journal builds temporary tables. The store must not get their intermediate low watermarks;
-        // `apply_low_watermarks` gives it the final ones.
+        // A replay builds temporary tables, whose intermediate low watermarks must not reach the store.
+        // `apply_low_watermarks` gives the store the final ones.
         let is_replay = !std::ptr::eq(tables, &self.tables);
         let mut watermark_topic = None;
         match &change {
@@ -280,8 +277,8 @@ impl<L: JournalLog> Journal<L> {
                 std::io::Error::other(gap.operator_message()),
             ));
         }
-        // The previous master may have delivered delayed or transactional messages without journaling that. Recover the
-        // progress from the delivered copies, so that none is delivered twice.
+        // The previous master may have delivered waiting messages without journaling that. Recover the progress from
+        // the copies, so that no message is delivered twice.
         if let Some(from) = state.copies_from {
             let end = self.log.end().min(from + self.log.copy_scan_len());
             self.log.scan_progress(from..end, &mut |change| {

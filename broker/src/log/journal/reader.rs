@@ -25,13 +25,11 @@ impl<L: JournalLog> Journal<L> {
     /// snapshot nor a gap.
     pub(crate) fn reload(&self) -> Result<(), StoreError> {
         let state = &mut *self.lock();
-        // Tables that were built from the log still match it, unless a former master has applied changes without
-        // writing them (`is_ahead_of_log`).
         if state.source == TableSource::Log && (state.is_master || !state.is_ahead_of_log) {
             return Ok(());
         }
-        // The header of the last readable record has the offset of the newest snapshot, or -1 if there is none. If the
-        // log holds no snapshot, replay from that last record, only to find gaps.
+        // The header of the last readable record has the offset of the newest snapshot, or -1 if there is none. Without
+        // a snapshot, the replay starts at that last record, and serves only to find gaps.
         let end = self.log.last_below(i64::MAX)?.map_or(0, |last| last.end);
         let last_readable = self.last_header_below(end)?;
         let snapshot_start = last_readable
@@ -81,7 +79,7 @@ impl<L: JournalLog> Journal<L> {
     /// state lists the gaps.
     pub(super) fn replay(&self, range: Range<i64>) -> Result<(Tables, State), StoreError> {
         let tables = Tables::empty(self.tables.filters.clone());
-        // A missing record is noticed by comparing each header's predecessor with the last record read. Pretend that a
+        // A missing record is detected by comparing each header's predecessor with the last record read. Pretend that a
         // record was read right before the range, so that this works for the first record too.
         let sentinel = range.start - 1..range.start;
         let mut state = State {
@@ -131,8 +129,8 @@ impl<L: JournalLog> Journal<L> {
         Ok(())
     }
 
-    /// Reads the next record. Adds a gap if that record cannot be applied, or if its predecessor was missed. Returns
-    /// `None` for an unusable record, and for one that is deleted or is no journal record (`Foreign`).
+    /// Adds a gap if the next record cannot be applied, or if its predecessor was missed. Returns `None` for an
+    /// unusable or `Foreign` record.
     fn next_record(
         &self,
         state: &mut State,
@@ -161,9 +159,8 @@ impl<L: JournalLog> Journal<L> {
         self.apply_new_records(state, ReadLimit::Confirmed)
     }
 
-    /// Reads the records after the last one that was read. Tables that come from the log (`TableSource::Log`) are
-    /// updated change by change. Tables that are imported (`External`) or have gaps (`Incomplete`) wait for the next
-    /// complete snapshot, which replaces them.
+    /// Reads the records after the last one that was read. Tables that come from the log are updated change by change.
+    /// Tables that are imported or have gaps wait for the next complete snapshot, which replaces them.
     pub(super) fn apply_new_records(
         &self,
         state: &mut State,
@@ -183,8 +180,8 @@ impl<L: JournalLog> Journal<L> {
                     }
                 }
                 (RecordKind::SnapshotPart, TableSource::Log) => {
-                    // The tables are up to date, so they need nothing from a snapshot. Apply only the end offsets of
-                    // the queues, which go to the store and not to the tables.
+                    // The tables are up to date, so they need nothing from a snapshot. Apply only the queue ends, which
+                    // go to the store.
                     let is_queue_ends =
                         |change: &Change| matches!(change, Change::QueueEnds { .. });
                     for change in changes.into_iter().filter(is_queue_ends) {
@@ -201,9 +198,9 @@ impl<L: JournalLog> Journal<L> {
                 // Skip a snapshot whose start is not in this log: a new slave may have begun to copy in the middle of
                 // it.
                 (_, TableSource::External) if header.snapshot < self.log.start() => continue,
-                // Load the snapshot that ends here. Either the tables were waiting for a snapshot, or this one ends
-                // with `ReplacingSnapshotEnd`. Such a snapshot has content from outside the journal, such as imported
-                // files, which even up-to-date tables lack.
+                // Load the snapshot that ends here. Either the tables were waiting for one, or it ends with
+                // `ReplacingSnapshotEnd`. That kind has content from outside the journal, such as imported files, which
+                // even up-to-date tables lack.
                 (RecordKind::SnapshotEnd | RecordKind::ReplacingSnapshotEnd, _) => {
                     let (tables, loaded) = self.replay(header.snapshot..record_range.end)?;
                     if loaded.gaps.is_empty() {
@@ -226,8 +223,8 @@ impl<L: JournalLog> Journal<L> {
         }
     }
 
-    /// Records a gap if the log has no snapshot and its first files are deleted. The caller has found exports, which
-    /// show that the store once had a snapshot. It must have been in the deleted files.
+    /// Records a gap if the log has no snapshot and its first files are deleted. The caller has found exports, so the
+    /// store once had a snapshot, which must have been in the deleted files.
     pub(crate) fn record_gap_if_snapshot_deleted(&self) {
         let state = &mut *self.lock();
         if state.snapshot.is_none() && self.log.start() > 0 {

@@ -19,9 +19,8 @@ const UNKNOWN_CONTENT: &str = "It may have changed topics, groups, offsets, filt
     recalled a timer";
 
 impl Journal<StoreLog> {
-    /// Rebuilds the tables from the readable records. They are then marked as `External`, like tables imported from
-    /// files, so that journal records are ignored until the next snapshot. Returns a line for the operator about each
-    /// gap.
+    /// Rebuilds the tables from the readable records, and marks them as `External`, so that journal records are ignored
+    /// until the next snapshot. Returns a line for the operator about each gap.
     pub(crate) fn salvage(&self) -> Result<Vec<String>, StoreError> {
         let state = &mut *self.lock();
         let gaps = state.gaps.clone();
@@ -33,8 +32,7 @@ impl Journal<StoreLog> {
                 .as_ref()
                 .is_none_or(|snapshot| snapshot.is_empty() || gap.at < snapshot.end)
         };
-        // The tables already hold what was readable from the newest snapshot on. That snapshot counts as incomplete if
-        // it has a gap and the older one cannot be loaded instead.
+        // The tables already hold what was readable from the newest snapshot on.
         let is_snapshot_incomplete =
             gaps.iter().any(is_in_snapshot) && !self.load_older_snapshot(state)?;
         // Without any snapshot, replay all that is left of the log.
@@ -44,7 +42,7 @@ impl Journal<StoreLog> {
         }
         self.apply_low_watermarks(&self.tables)?;
         // Recover the progress of waiting messages from their copies, so that nothing is delivered twice. A complete
-        // snapshot has the progress before it; without one, scan the whole log.
+        // snapshot holds all earlier progress. Without one, scan the whole log.
         let snapshot_start = state
             .snapshot
             .as_ref()
@@ -77,8 +75,8 @@ impl Journal<StoreLog> {
                 unverified.is_none_or(|record| record.changes.iter().any(is_pop_delivery));
         }
         if may_lack_in_flight_state {
-            // A lost record may have listed unacknowledged messages. The group's cursor could already be past them, and
-            // they would never be redelivered. So forget the cursors and the pending messages of all groups and topics.
+            // A lost record may have listed unacknowledged messages. If the group's cursor is already past them, they
+            // would never be redelivered. So forget the in-flight state of all groups and topics.
             self.tables.in_flight.forget(None, None);
             lines.push("groups that receive go on at their oldest unacknowledged message, so they may get later ones \
                         again".to_owned());
@@ -119,8 +117,7 @@ impl Journal<StoreLog> {
         describe_gap(gap, self.decode_unchecked(gap).as_ref())
     }
 
-    /// Decodes a damaged record without verifying it. The result is good enough for an operator message, but must not
-    /// be applied.
+    /// The result is unverified. It is good enough for an operator message, but must not be applied.
     fn decode_unchecked(&self, gap: &Gap) -> Option<Record> {
         let body = self
             .log

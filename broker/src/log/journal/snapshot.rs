@@ -1,5 +1,5 @@
-//! Writes a snapshot: a series of `Change`s that rebuilds all tables, so that older journal records are no longer
-//! needed. It also holds the *queue ends*, the next offset of each consume queue.
+//! Writes a snapshot, as a series of `Change`s that rebuilds all tables. A snapshot also holds the *queue ends*, the
+//! next offset of each consume queue.
 //!
 //! A snapshot is written in batches, each of one or more records called *parts*. The journal's lock is released between
 //! batches, so the changes of concurrent requests are interleaved with the parts.
@@ -33,8 +33,7 @@ const PLENTY_OF_ROOM: i64 = 1 << 30;
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
 impl<L: JournalLog> Journal<L> {
-    /// Writes all tables to the log. For `RETRY_BACKOFF` after a non-transient failure, returns that failure without
-    /// trying again.
+    /// For `RETRY_BACKOFF` after a non-transient failure, this returns that failure without trying again.
     pub(crate) fn snapshot(&self) -> Result<(), Refusal> {
         let failure = self.lock().snapshot_failure.clone();
         if let Some((at, refusal)) = failure
@@ -67,8 +66,8 @@ impl<L: JournalLog> Journal<L> {
             len += bytes.len();
             bytes.clear();
         }
-        // Each record adds overhead, so estimate their number. Assume that they are only half full. Add three, because
-        // the tables, the queue ends and the end of the snapshot each begin a new record.
+        // Estimate the number of records, because each adds overhead. Assume that they are only half full. Add three,
+        // because the tables, the queue ends and the end of the snapshot each begin a new record.
         let records = 2 * len / self.log.max_body_len() + 3;
         let needed = (len + records * (RECORD_OVERHEAD + HEADER_LEN)) as i64;
         if needed <= room {
@@ -94,8 +93,8 @@ impl<L: JournalLog> Journal<L> {
             .chain(deleted)
     }
 
-    /// The snapshot items that hold the next offsets of all consume queues. A broker normally learns those from the
-    /// messages in its log. A new slave cannot do that if all messages of a queue were deleted before it began to copy.
+    /// The queue ends as snapshot items. A broker normally learns them from the messages in its log. A new slave cannot
+    /// do so if all messages of a queue were deleted before it began to copy.
     fn queue_end_items(&self) -> impl Iterator<Item = Vec<Change>> {
         let ends = self.log.topics_with_offsets().into_iter().map(|topic| {
             let change = |ends: &[(i32, i64)]| Change::QueueEnds {
@@ -118,8 +117,8 @@ impl<L: JournalLog> Journal<L> {
 }
 
 impl<L: JournalLog> Writer<'_, L> {
-    /// Whether to write a new snapshot. `file_size` is the size of a commit log file, and `blocks_retention` says that
-    /// the last snapshot keeps expired files from being deleted.
+    /// `file_size` is the size of a commit log file. `blocks_retention` says that the last snapshot keeps expired files
+    /// from being deleted.
     pub(crate) fn is_snapshot_due(&self, file_size: i64, blocks_retention: bool) -> bool {
         let Some(snapshot) = &self.state.snapshot else {
             return false;
@@ -147,8 +146,8 @@ impl<L: JournalLog> Writer<'_, L> {
         self.snapshot_with(|writer| MutexGuard::bump(&mut writer.state))
     }
 
-    /// As [`Writer::snapshot`], with a call of `pause` between two batches. Other threads may use the journal during a
-    /// pause. So `snapshot_started_at` marks the snapshot as running, which keeps them from starting a second snapshot.
+    /// As [`Writer::snapshot`], but calls `pause` between batches. Other threads may use the journal during a pause,
+    /// and `snapshot_started_at` keeps them from starting a second snapshot.
     pub(super) fn snapshot_with(
         &mut self,
         mut pause: impl FnMut(&mut Self),
@@ -197,8 +196,8 @@ impl<L: JournalLog> Writer<'_, L> {
             .ended_transactions
             .forget_below(journal.log.min_half_offset());
         let snapshot_start = self.append_parts(journal.table_items(), &mut between_batches)?;
-        // Read the queue ends only after the first part is appended. A message that they do not count then lies after
-        // the snapshot's start, so a broker whose log begins with the snapshot finds it in the log.
+        // Read the queue ends only after the first part is appended. Any message that they miss then lies after the
+        // snapshot's start, so a broker whose log begins with the snapshot finds that message in the log.
         let queue_ends_at = self.append_parts(journal.queue_end_items(), &mut between_batches)?;
         self.append(end_kind, snapshot_start, &[], None)?;
         self.state.queue_ends_at = queue_ends_at;

@@ -8,8 +8,8 @@ use super::log::JournalLog;
 use super::writer::Writer;
 use super::{Journal, TableSource};
 
-/// What the journal needs from the retention of the commit log: that the newest snapshot is kept, and that there is
-/// room for the next one.
+/// What the journal needs from the commit log's retention: to keep the newest snapshot, and to leave room for the next
+/// one.
 pub(crate) struct RetentionNeeds {
     /// The commit log range of the newest snapshot. `None` if there is none, or if the tables have an external source.
     pub(crate) snapshot: Option<Range<i64>>,
@@ -29,8 +29,7 @@ pub(crate) enum Activity<'j, L> {
 }
 
 impl<L: JournalLog> Journal<L> {
-    /// Calls `inspect` under the journal's lock. If another thread holds that lock, `inspect` is not called, and the
-    /// caller tries again at its next tick.
+    /// Calls `inspect` under the journal's lock. Does nothing if another thread holds the lock.
     pub(crate) fn try_with_retention_needs(&self, inspect: impl FnOnce(RetentionNeeds)) {
         let Some(state) = self.state.try_lock() else {
             return;
@@ -59,8 +58,8 @@ impl<L: JournalLog> Journal<L> {
         }
     }
 
-    /// On a slave: applies new journal records to the tables. If the tables were built from the journal, also records
-    /// that the journal covers the exports, so that the next startup does not import those files.
+    /// On a slave: applies new journal records. If the tables were built from the journal, also marks the exports as
+    /// covered, so that the next start does not import them.
     pub(crate) fn catch_up_and_mark_exports(&self) -> Result<(), Refusal> {
         self.catch_up()?;
         // Hold the lock, so that the tables are not replaced from an external source in between.

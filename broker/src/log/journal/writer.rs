@@ -60,7 +60,7 @@ pub(crate) struct Writer<'j, L> {
 }
 
 impl<L: JournalLog> Writer<'_, L> {
-    /// End of the last record: everything that was written is durable when the log is durable up to here.
+    /// The end of the last record. Everything written is durable once the log is durable up to here.
     pub(crate) fn end(&self) -> i64 {
         self.state.read_to()
     }
@@ -94,19 +94,16 @@ impl<L: JournalLog> Writer<'_, L> {
             // The callback runs between the snapshot's parts. It must not release the lock here: another writer would
             // find no snapshot yet, and begin a second one.
             self.append_snapshot(RecordKind::ReplacingSnapshotEnd, |_| Ok(()))?;
-            // The snapshot has the whole state, so unreadable parts of the earlier journal (`gaps`), markers and
-            // buffered progress no longer matter.
+            // The snapshot has the whole state, so earlier gaps, markers and buffered progress no longer matter.
             self.state.gaps.clear();
             self.state.source = TableSource::Log;
             self.state.copies_from = None;
             self.state.buffered_progress = BufferedProgress::default();
         }
-        // The journal now has all that the JSON files in `config/` have, so the next start need not import them.
         self.journal.log.mark_exports_covered()
     }
 
-    /// Call this before appending copies that deliver or move messages. Ensures that a recent, uncancelled
-    /// `CopiesFollow` marker precedes them.
+    /// Call this before appending copies. Ensures that a recent, open `CopiesFollow` marker precedes them.
     pub(crate) fn before_copies(&mut self) -> Result<(), Refusal> {
         self.ensure_initial_snapshot()?;
         // An open marker covers these copies only if it is recent, because a new master scans just `copy_scan_len`
