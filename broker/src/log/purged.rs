@@ -16,12 +16,12 @@ use super::records::is_below_low_watermark;
 use super::{Log, PendingChange};
 
 impl Log {
-    /// Makes a purge final in the archive. Archived messages below a topic's low watermark can normally be recovered
-    /// during a grace period. This ends that period, after the caller has raised the watermark.
+    /// Makes a purge final in the archive, after the caller has raised the topic's low watermark. This ends the grace
+    /// period during which archived messages below the watermark can be recovered.
     ///
-    /// With `before_ms`, the period ends only for the segments that begin before that time. The caller passes it if
-    /// expiry has already moved the watermark past the time up to which the operator purges. The later messages have
-    /// merely expired, and must stay recoverable.
+    /// With `before_ms`, the period ends only for the segments that begin before that time. The caller passes
+    /// `before_ms` if expiry has already moved the watermark beyond the time up to which the operator purges. The later
+    /// messages have merely expired, and must stay recoverable.
     pub(crate) fn record_purge(
         &self,
         topic: &str,
@@ -61,7 +61,7 @@ impl Log {
             })
     }
 
-    /// Whether the wait of a timed, delayed or half message is over. `None` for other records.
+    /// `None` if the record is not a timer, a delayed message or a half message.
     pub(crate) fn is_wait_over(&self, message: &MessageView) -> Option<bool> {
         let (tables, offset) = (self.tables(), message.queue_offset());
         Some(match message.topic() {

@@ -1,6 +1,5 @@
-//! Runs the store's scrub, a background check of the commit log, consume queues and index for damage, at the
-//! configured rate. A *pass* checks the whole store once, in small steps. Faults found in queues or index are reported
-//! to operators as a warning.
+//! Runs the store's scrub at the configured rate. The scrub checks the commit log, the consume queues and the index for
+//! damage. A *pass* checks the whole store once, in small steps.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -36,8 +35,7 @@ pub(crate) struct Scrub {
 }
 
 impl Scrub {
-    /// Runs one pass after the other, until the broker stops. A running step is always awaited, since it may write to
-    /// the store.
+    /// Runs passes until the broker stops. A running step is always awaited, since it may write to the store.
     pub(crate) async fn run(
         &self,
         store: &Arc<Store>,
@@ -64,8 +62,7 @@ impl Scrub {
         }
     }
 
-    /// Checks the whole store once, in steps, and sleeps after each step to keep to `rate` (bytes per second; 0 pauses
-    /// the pass).
+    /// Sleeps after each step to keep to `rate`, in bytes per second. A rate of 0 pauses the pass.
     async fn run_pass(
         &self,
         store: &Arc<Store>,
@@ -75,7 +72,7 @@ impl Scrub {
         let (faults_before, mut last_error) = (fault_count(store), None);
         let shared = store.clone();
         let mut pass = in_thread(move || ScrubPass::begin(&shared)).await?;
-        // Bytes that were checked, but not yet paid for by sleeping.
+        // Bytes that were checked, and for which the pass has yet to sleep.
         let mut debt_bytes = 0;
         while !pass.is_finished() && !stopping.is_cancelled() {
             let rate = rate();
@@ -104,7 +101,7 @@ impl Scrub {
             }
         }
         *self.error.lock() = last_error;
-        // A pass without new faults clears the warning. The first pass does not clear it: that pass may end before
+        // A pass without new faults clears the warning. The first pass is an exception, because it may end before
         // anybody has seen the warning about faults found at startup.
         let passes = check_counters(store).scrub_passes.load(Ordering::Relaxed);
         if fault_count(store) == faults_before && passes > 1 {
@@ -117,7 +114,6 @@ impl Scrub {
         self.remaining_bytes.load(Ordering::Relaxed)
     }
 
-    /// The last error of the scrub, as a message for operators.
     pub(crate) fn error(&self) -> Option<String> {
         let error = self.error.lock().clone()?;
         Some(format!(

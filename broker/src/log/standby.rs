@@ -8,14 +8,14 @@ use crate::base::Mutex;
 
 use super::Log;
 
-/// A longer lag of the standby counts as a problem. The standby reports each second, and a failover or a short break of
-/// the link delays its reports by less than this.
+/// A longer lag counts as a problem. The standby reports each second, and a failover or a short break of the link
+/// delays its reports by less than this.
 const MAX_LAG: Duration = Duration::from_secs(30);
 
-/// What this master knows about the standby's copy. Times are ms since 1970.
+/// Times are ms since 1970.
 #[derive(Clone, Copy)]
 enum Known {
-    /// The standby has not reported since this broker became master. Holds the time at which it became master.
+    /// The standby has not reported since this broker became master, at this time.
     SilentSince(i64),
     /// The standby has all messages that were acknowledged by this time.
     CopiedUntil(i64),

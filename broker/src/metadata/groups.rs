@@ -25,7 +25,7 @@ impl Metadata {
         let durability = self.log.capture_durability().with_forced_fsync();
         groups.iter().try_for_each(check_group)?;
         let mut writer = self.log.writer()?;
-        // The request's attributes are edits (`+key`, `-key`). Apply them to the stored attributes.
+        // The request's attributes are edits (`+key`, `-key`) of the stored ones.
         for group in &mut groups {
             let stored_attributes = self
                 .groups
@@ -70,7 +70,6 @@ impl Metadata {
         ))
     }
 
-    /// Validates the names of the groups that do not exist yet, and checks them against `maxGroups`.
     pub(crate) fn check_new_groups(&self, groups: &[FullGroup]) -> Result<(), Refusal> {
         let names = groups.iter().map(|group| &*group.group_name);
         let added: HashSet<&str> = names.filter(|name| !self.groups.contains(name)).collect();
@@ -96,8 +95,8 @@ impl Metadata {
         Ok(())
     }
 
-    /// If the group's retry topic exists with fewer than `retry_queue_nums` queues, returns its configuration raised to
-    /// that number. Queues are never removed, because they may contain messages.
+    /// The configuration of the group's retry topic, raised to `retry_queue_nums` queues. `None` if the topic does not
+    /// exist or has enough queues. Queues are never removed, because they may contain messages.
     pub(crate) fn expanded_retry_topic(
         &self,
         group: &SubscriptionGroupConfig,

@@ -46,8 +46,8 @@ impl Metadata {
     }
 
     /// Raises the recorded retention of a retry topic to that of `original_topic`, so that a retry does not expire
-    /// before its original would. A retry topic also inherits the retention of the topics in which its group has
-    /// offsets, but the group may have none in `original_topic`. So this is called for each retry.
+    /// before its original would. This is called for each retry, because a retry topic otherwise inherits only from the
+    /// topics in which its group has offsets, and the group may have none in `original_topic`.
     pub(crate) fn extend_retry_retention(
         &self,
         original_topic: &str,

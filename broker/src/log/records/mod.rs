@@ -1,5 +1,4 @@
-//! Helpers that build, append and read single records of the commit log, and that turn append errors into refusals for
-//! clients.
+//! Builds, appends and reads single records of the commit log, and turns append errors into refusals.
 
 mod room;
 
@@ -29,7 +28,6 @@ pub(crate) use room::{room_for_properties, room_in_file, shrink_to_fit};
 /// How long a batch of sends waits for room in the commit log before it is refused.
 pub(crate) const ROOM_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A copy of a stored message, for another topic and queue, and with other properties.
 pub(crate) fn copy_of<'m, B: AsRef<[u8]>>(
     message: &'m MessageView<B>,
     topic: &'m str,
@@ -53,7 +51,6 @@ pub(crate) fn copy_of<'m, B: AsRef<[u8]>>(
     }
 }
 
-/// A message that the broker itself makes.
 pub(crate) fn internal_message<'m>(
     topic: &'m str,
     queue_id: i32,
@@ -88,7 +85,7 @@ pub(crate) fn illegal_message(config: &BrokerConfig) -> Refusal {
     Refusal::new(response::MESSAGE_ILLEGAL, remark)
 }
 
-/// Code and remark for a message that was not stored. The remark ends with the real cause.
+/// The refusal for a message that was not stored. Its remark ends with the real cause.
 pub(crate) fn append_refusal(store: &Store, config: &BrokerConfig, error: &AppendError) -> Refusal {
     let refusal = Refusal::from_append_error(store, error);
     match refusal.code {
@@ -304,12 +301,11 @@ pub(crate) fn message_in_queue(
     archived_message(store, topic, queue_id, offset)
 }
 
-/// The topic to which a message was originally sent, before it came to a retry topic.
 pub(crate) fn original_topic<'m>(properties: Properties<'m>, topic: &'m str) -> &'m str {
     properties.get(property::RETRY_TOPIC).unwrap_or(topic)
 }
 
-/// Waits until the log may have room again. `ticket` comes from the append that found no room.
+/// `ticket` comes from the append that found no room.
 pub(crate) async fn wait_for_room(store: &Store, ticket: RoomTicket) {
     std::future::poll_fn(|cx| {
         if store.log_store().poll_room(ticket, cx.waker()) {

@@ -27,14 +27,14 @@ pub(super) struct AddressHistory {
     /// The offset up to which the log was sent to this address since this broker started.
     ///
     /// A RocketMQ slave may connect with a longer log than this master had at its start. The excess could be messages
-    /// that the master lost in a crash, so the slave is accepted only if it was sent that much.
+    /// that the master lost in a crash, so the slave is accepted only if its log ends within `sent`.
     sent: i64,
     refusal_logged_at: Option<Instant>,
 }
 
 impl Slaves {
-    /// Adds a slave to which the log is sent from `start_offset` on. A RocketMQ 4.9.8 slave has no `member`.
-    /// `slave_end`, the log end that the slave has reported, is used only for such a slave.
+    /// Adds a slave to which the log is sent from `start_offset` on. A RocketMQ 4.9.8 slave has no `member`, and only
+    /// such a slave's reported log end (`slave_end`) is used.
     pub(crate) fn add(
         &self,
         peer: SocketAddr,
@@ -104,9 +104,8 @@ impl Slaves {
         }
     }
 
-    /// Records a slave's acknowledgement of the log up to `end`. `frame_sent_at` is when the master sent the
-    /// acknowledged frame; the slave's lease is renewed from that time. Returns false, and ignores the acknowledgement,
-    /// if the slave was never sent the log up to `end`.
+    /// `frame_sent_at` is when the master sent the acknowledged frame. The slave's lease is renewed from that time.
+    /// Returns false, and ignores the acknowledgement, if the slave was never sent the log up to `end`.
     pub(crate) fn record_ack(&self, peer: SocketAddr, end: i64, frame_sent_at: i64) -> bool {
         let mut state = self.state.lock();
         let slave = state.connected.get_mut(&peer);
@@ -121,7 +120,6 @@ impl Slaves {
             }
             None => state.rocketmq_acknowledged = state.rocketmq_acknowledged.max(end),
         }
-        // Finish the sends that were waiting for this acknowledgement.
         let replicated = state.take_replicated();
         drop(state);
         replicated.notify(true);
@@ -158,7 +156,7 @@ impl Slaves {
         should_log
     }
 
-    /// The error with which listening on the replication port has failed, if it has.
+    /// Why listening on the replication port has failed, if it has.
     pub fn trouble(&self) -> Option<String> {
         self.listen_error.lock().clone()
     }

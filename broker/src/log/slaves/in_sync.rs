@@ -1,10 +1,11 @@
 //! Decides which slaves are in sync and how much of the log is confirmed. Uses no connection, disk or clock.
 //!
 //! A slave *counts* if confirmations wait for it. It starts to count when it has nearly caught up, and stops when it
-//! has lagged for `haMaxTimeSlaveNotCatchup`. The log is confirmed up to the offset that all counting slaves have
-//! reached; this offset never decreases. A counting slave that has all confirmed messages is *in sync*. If no slave
-//! counts, the master is *alone*, and its whole log is confirmed. But a master that starts with unconfirmed messages
-//! ([`InSync::resume`]) first waits up to `haMaxTimeSlaveNotCatchup` for a slave.
+//! has lagged for `haMaxTimeSlaveNotCatchup`. A counting slave that has all confirmed messages is *in sync*.
+//!
+//! The log is confirmed up to the offset that all counting slaves have reached, and this offset never decreases. If no
+//! slave counts, the master is *alone*, and its whole log is confirmed. But a master that starts with unconfirmed
+//! messages ([`InSync::resume`]) first waits up to `haMaxTimeSlaveNotCatchup` for a slave.
 //!
 //! With fewer than `minInSyncReplicas` brokers, the master included, nothing more is confirmed.
 //!
@@ -67,7 +68,7 @@ pub(crate) struct InSync {
     slow_broker_ids: Vec<i64>,
     /// How long this master's own fsyncs take, if sends wait for them.
     sync_time: Duration,
-    /// The last time at which too many slaves were lagging for the rest to satisfy `minInSyncReplicas`.
+    /// The last time at which so many slaves lagged that the rest could not satisfy `minInSyncReplicas`.
     last_common_stall: Option<Duration>,
 }
 
@@ -97,11 +98,10 @@ struct SlaveProgress {
     member: Member,
     end: i64,
     last_ack_time: Duration,
-    /// When the slave was last caught up.
     last_caught_up: Option<Duration>,
-    /// A log end of the master, and the time at which it was sampled. Under steady load a slave may never reach the
-    /// current end, so its lag is measured against this sample. Once the slave reaches the sampled offset, it counts as
-    /// caught up at the sampled time, and a new sample is taken.
+    /// A sample of the master's log end, and its time. Under steady load a slave may never reach the current end, so
+    /// its lag is measured against this sample. Once the slave reaches the sampled offset, it counts as caught up at
+    /// the sampled time, and a new sample is taken.
     catch_up_target: (i64, Duration),
     keeps_up: bool,
     is_eligible: bool,
@@ -175,8 +175,7 @@ impl InSync {
     /// Sets the confirmed offset of a new master, whose consumers have seen the log up to `high_watermark`.
     pub(crate) fn resume(&mut self, high_watermark: i64, inputs: &SyncInputs) {
         self.confirmed = high_watermark;
-        // Wait for slaves only without elections. With elections, the committed set already names the slaves to wait
-        // for.
+        // With elections, the committed set already names the slaves to wait for.
         self.awaiting_slaves_since =
             (high_watermark < inputs.end && self.committed.is_none()).then_some(inputs.time);
     }
@@ -218,8 +217,8 @@ impl InSync {
         let mut desired: BTreeSet<i64> = desired.map(|slave| slave.member.broker_id).collect();
         let committed = self.committed.as_mut()?;
         // A new master keeps the committed slaves in the set until they have had time to connect, unless they are
-        // shutting down. It does so only if the set has a slave to spare. Otherwise sends would wait for an absent
-        // slave, although a slave outside the set may be ready to replace it.
+        // shutting down. It does so only if the set has a slave to spare. Without a spare, sends would wait for an
+        // absent slave, although a slave outside the set may be ready to replace it.
         if !self.is_connect_grace_over && committed.slaves.len() >= min_in_sync {
             let leaves = |id: &&i64| {
                 self.slaves
@@ -228,8 +227,8 @@ impl InSync {
             };
             desired.extend(committed.slaves.iter().filter(|id| !leaves(id)));
         }
-        // Remove nobody if too few would remain (the 1 is the master). Nothing is acknowledged then, so the absent
-        // slaves still have every acknowledged message, and can be elected if this master is lost.
+        // Remove nobody if too few brokers would remain, counting the master. Nothing is acknowledged then, so the
+        // absent slaves still have every acknowledged message, and can be elected if this master is lost.
         if desired.len() + 1 < min_in_sync {
             desired.extend(&committed.slaves);
         }
@@ -253,7 +252,7 @@ impl InSync {
         committed.is_some_and(|committed| committed.proposed.is_some())
     }
 
-    /// The slaves that may become master, by `brokerId`.
+    /// By `brokerId`.
     pub(crate) fn electable_slaves(&self) -> impl Iterator<Item = i64> {
         let committed = self.committed.iter();
         committed.flat_map(|committed| {
@@ -265,7 +264,7 @@ impl InSync {
         })
     }
 
-    /// Whether a slave that may become master has not acknowledged anything yet.
+    /// Whether an electable slave has not acknowledged anything yet.
     fn has_missing_slave(&self) -> bool {
         let is_known = |id| self.slaves.iter().any(|slave| slave.member.broker_id == id);
         self.electable_slaves().any(|id| !is_known(id))
@@ -321,9 +320,9 @@ impl InSync {
             slave.keeps_up = is_responsive(slave) && lags_at_most(slave, limit);
         }
 
-        // If all disks stall together, the slaves exceed the lag limit, and recover, at slightly different times. None
-        // should be removed for that. So record a common stall as soon as too many slaves come near the limit, and keep
-        // responsive members in the set until `max_lag` after the stall.
+        // If all disks stall together, the slaves exceed the lag limit and recover at slightly different times, and
+        // none should be removed for that. So record a common stall as soon as too many slaves come near the limit, and
+        // keep responsive members in the set until `max_lag` after the stall.
         let are_far_from_limit = |slave: &&SlaveProgress| lags_at_most(slave, almost_max_lag);
         if self.slaves.iter().filter(are_far_from_limit).count() + 1 < inputs.min_in_sync {
             self.last_common_stall = Some(inputs.time);
@@ -366,7 +365,7 @@ impl InSync {
         in_sync.map(|slave| slave.member)
     }
 
-    /// How many brokers are in sync, the master among them.
+    /// How many brokers are in sync, including the master.
     pub(crate) fn broker_count(&self) -> usize {
         self.members().count() + 1
     }

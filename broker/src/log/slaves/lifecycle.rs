@@ -11,7 +11,7 @@ use crate::config::BrokerRole;
 
 use super::{Slave, Slaves};
 
-/// How long a broker that stops waits for slaves to have its last messages.
+/// How long a stopping broker waits for its slaves to get its last messages.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a master that has stepped down waits for its slaves to notice and disconnect.
 const STEP_DOWN_TIMEOUT: Duration = Duration::from_millis(200);
@@ -66,9 +66,8 @@ impl Slaves {
         }
     }
 
-    /// Runs during shutdown: fails the waiting sends whenever no slave is connected, and in any case after `timeout`.
-    /// This happens before the producers' connections close, so they learn that their messages are stored but not
-    /// replicated.
+    /// Fails the waiting sends whenever no slave is connected, and in any case after `timeout`. This runs before the
+    /// producers' connections close, so the producers learn that their messages are stored but not replicated.
     pub(crate) async fn fail_sends_during_shutdown(&self, timeout: Duration) -> Infallible {
         let started = Instant::now();
         loop {

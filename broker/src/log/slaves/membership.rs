@@ -31,7 +31,7 @@ impl Slaves {
         });
     }
 
-    /// Applies the in-sync slaves that the name servers have committed, by `brokerId`.
+    /// `slaves` holds their `brokerId`s.
     pub(crate) fn apply_committed(&self, version: i64, slaves: BTreeSet<i64>) {
         self.update_in_sync_set(|state| state.gate.in_sync().apply_committed(version, slaves));
     }

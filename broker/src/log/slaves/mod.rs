@@ -1,9 +1,8 @@
 //! A master's view of its slaves. A slave is either a mini-MQ broker, identified by a `Member`, or a RocketMQ 4.9.8
 //! broker.
 //!
-//! `Slaves` has four jobs, each in its own module: `connections`, `sends`, `membership` and `lifecycle`. They share one
-//! lock, because an acknowledgement updates its slave, the in-sync set and the waiting sends together. The callbacks of
-//! sends run after that lock is released.
+//! `connections`, `sends`, `membership` and `lifecycle` share one lock, because an acknowledgement updates its slave,
+//! the in-sync set and the waiting sends together. The callbacks of sends run after that lock is released.
 
 mod connections;
 mod flow;
@@ -57,7 +56,6 @@ struct State {
     addresses: HashMap<IpAddr, AddressHistory>,
     /// The highest offset that any RocketMQ 4.9.8 slave has acknowledged.
     rocketmq_acknowledged: i64,
-    /// The in-sync set, and the limits that it puts on reads and writes.
     gate: ReplicationGate,
     waiting: WaitingSends,
     /// When the task `expire` next looks for sends that have timed out. This stays set even if the waiting sends finish

@@ -3,8 +3,8 @@
 //!
 //! - Reads. The log's *dispatch cap*, which is set only here, keeps unconfirmed messages out of the consume queues. A
 //!   slave takes its cap from its master.
-//! - Writes. Sends are refused while too few brokers are in sync. They are also refused unless every slave that could
-//!   be elected has given a lease that is still running, since there might otherwise be two masters.
+//! - Writes. Sends are refused while too few brokers are in sync. They are also refused unless this master has a
+//!   running lease from every electable slave, since there might otherwise be two masters.
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::PathBuf;
@@ -48,7 +48,6 @@ pub(crate) struct ReplicationGate {
     root: PathBuf,
     max_lag: Duration,
     min_in_sync_replicas: usize,
-    /// How long a lease lasts.
     pub(super) lease: Duration,
     /// When the lease from each slave expires, on the [`boot_time`] clock, by `brokerId`.
     leases: HashMap<i64, Duration>,
@@ -97,8 +96,8 @@ impl ReplicationGate {
         self.min_in_sync_replicas = config.min_in_sync_replicas;
     }
 
-    /// If sends wait for fsyncs, tells the in-sync set how long they take here, so that it allows for them in the lag
-    /// of a joining slave.
+    /// If sends wait for fsyncs, tells the in-sync set how long an fsync takes here. A joining slave is allowed extra
+    /// lag for that time.
     pub(crate) fn measure_syncs(&mut self) {
         let store = (self.store.as_ref()).filter(|store| store.log_store().is_sync_flush());
         let sync_time = store.and_then(|store| sync_monitor(store).latest_time());
@@ -199,9 +198,9 @@ impl ReplicationGate {
             .filter(|_| self.hides_unconfirmed());
         if let (None, Some(confirmed)) = (self.confirmed_limit, limit) {
             log.set_dispatch_cap(Some(PhysicalOffset(confirmed)));
-            // There was no limit until now, for example because no slave had joined. Consumers may thus have read up to
-            // the end of the log, and that much has to count as confirmed. The cap is set before that end is read, so
-            // that no later message can become visible.
+            // There was no limit until now, for example because no slave had joined. Consumers may have read the whole
+            // log, so all of it has to count as confirmed. The cap is set before the log's end is read, so that no
+            // later message can become visible.
             self.in_sync.confirm(log.max_offset().get());
             limit = self.in_sync.confirmed_limit(self.min_in_sync());
         }
@@ -257,7 +256,6 @@ impl ReplicationGate {
             .insert(member.broker_id, sent + usable_lease(self.lease));
     }
 
-    /// The time until the first of the running leases ends.
     pub(super) fn lease_left(&self) -> Option<Duration> {
         let now = boot_time();
         self.leases
@@ -276,8 +274,9 @@ impl ReplicationGate {
         &mut self.in_sync
     }
 
-    /// Whether this gate's `replicated_offset` completes sends, rather than the acknowledgements of a RocketMQ slave,
-    /// which is never in the in-sync set. True if there is a mini-MQ slave to wait for, or if sends need no slave.
+    /// Whether sends are completed by this gate's `replicated_offset`, which holds if there is a mini-MQ slave to wait
+    /// for, or if sends need no slave. Otherwise they are completed by the acknowledgements of a RocketMQ slave, which
+    /// is never in the in-sync set.
     pub(crate) fn decides_send_completion(&self) -> bool {
         !self.in_sync.is_alone() || self.needs_no_slave()
     }
@@ -302,8 +301,8 @@ impl ReplicationGate {
 
     pub(crate) fn confirmed_limit(&self) -> Option<i64> {
         match (self.role, &self.store) {
-            // A master that has stepped down may still be sending its log to a slave, together with this offset. `None`
-            // would declare the whole log confirmed, so report the current cap.
+            // A master that has stepped down may still be sending its log and this offset to a slave. `None` would
+            // declare the whole log confirmed, so report the current cap.
             (None, Some(store)) => Some(store.log().dispatch_limit().get()),
             _ => self.confirmed_limit,
         }

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use tokio::time::Instant;
 
-/// A callback that runs once: with `true` as soon as slaves have the send's messages, with `false` on timeout.
+/// Called with `true` as soon as slaves have the send's messages, or with `false` on timeout or failure.
 pub(crate) type Waiter = Box<dyn FnOnce(bool) + Send>;
 
 struct WaitingSend {
