@@ -1,7 +1,7 @@
 //! Reads the internal queues in which messages wait: one for timers, one for each delay level, and one for half
 //! messages.
 //!
-//! For timers and delay levels, a queue entry's tag code holds the due time instead of a tag hash.
+//! For timers and delay levels, a queue entry's tags code holds the due time.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -121,8 +121,8 @@ impl<'s> WaitQueue<'s> {
         timers.iter().map(message).collect()
     }
 
-    /// Verifies the queue entry of `timer` against `found`, the record that was read for it. A damaged entry is
-    /// repaired. If the repair changes the due time, the call fails, so that the caller retries with the right time.
+    /// Verifies the queue entry of `timer` against `found`, the record that was read for it, and repairs a damaged
+    /// entry. If the repair changes the due time, the call fails, so that the caller retries with the right time.
     fn checked_record(
         &self,
         timer: &Timer,
@@ -168,11 +168,11 @@ impl<'s> WaitQueue<'s> {
     }
 
     fn due_ms(&self, entry: &QueueEntry) -> Result<i64, ReadError> {
-        // The tag code may point into the queue's extension file, which then holds the real value.
+        // The tags code may be the address of an extension unit, which then holds the real value.
         let unit = self.queue.ext_unit(entry.tags_code, Blocking::Allowed)?;
         let code = unit.map_or(entry.tags_code, |unit| unit.tags_code);
-        // Normally the code is the due time. But in a timer's entry that RocketMQ 4.9.8 built, it is the tag's hash. A
-        // code that fits into 32 bits is such a hash, and the due time must then be read from the record.
+        // Normally the code is the due time. But RocketMQ 4.9.8 puts the tag's hash into a timer's entry, and the due
+        // time must then be read from the record. A code that fits into 32 bits is such a hash.
         if self.kind != WaitKind::Timers || code > i32::MAX.into() {
             return Ok(code);
         }
@@ -202,7 +202,7 @@ impl TimerEntries for WaitQueue<'_> {
     }
 }
 
-/// The record of a waiting message, and the real topic and queue to which it will be delivered.
+/// The record of a waiting message, and the topic and queue to which it will be delivered.
 pub(crate) struct WaitingRecord {
     pub(crate) record: MessageView,
     pub(crate) topic: String,

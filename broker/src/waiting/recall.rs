@@ -42,8 +42,7 @@ fn recall_refusal(why: impl std::fmt::Display) -> Refusal {
 }
 
 impl Waiting {
-    /// Recalls the message that the request's handle names by topic, id and due time. Returns the pending change, and
-    /// the message's id. Repeating a recall before the due time is no error: it finds nothing left to finish.
+    /// Returns the pending change, and the message's id. Repeating a recall before the due time is not an error.
     pub(crate) fn recall(
         &self,
         header: &RecallMessageRequest<'_>,
@@ -67,7 +66,6 @@ impl Waiting {
             )));
         }
         let finished = &self.log.tables().timers;
-        // For each copy: its queue offset, and whether it is finished.
         let finished_states = |copies: &[MessageView]| -> Vec<(i64, bool)> {
             copies
                 .iter()
@@ -174,9 +172,8 @@ impl Waiting {
         Ok(false)
     }
 
-    /// The timer records of the message that `handle` names, including those of retried sends and those left behind by
-    /// moves. The id alone is not enough: a program that sends one message object again gives the same id to different
-    /// messages.
+    /// The timer records of the message that `handle` names, including those of retried sends and of moves. The id
+    /// alone is not enough, because a program that reuses a message object gives the same id to different messages.
     fn find_copies(&self, handle: &RecallHandle) -> Result<Vec<MessageView>, Refusal> {
         let matches_handle = |record: &MessageView| {
             let has = |name, value: &str| record.properties().get(name) == Some(value);
@@ -201,8 +198,8 @@ impl Waiting {
                 )))
             };
         };
-        // Keep the records with the handle's due time, and those of retried sends. A retried send has the same body and
-        // timer property. If that property is a delay, its due time differs slightly.
+        // A retried send has the same body and timer property. If that property is a delay, the due time differs
+        // slightly.
         copies.retain(|record| {
             let is_retried_send = || {
                 due(record).is_some_and(|due| due.abs_diff(handle.due_ms) <= SEND_RETRY_WINDOW_MS)

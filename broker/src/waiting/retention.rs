@@ -49,8 +49,7 @@ impl RetainedLog {
     }
 }
 
-/// The inputs for the size of the disk reserve. The reserve is for rewriting waiting messages and the snapshot, so that
-/// the oldest log file can be deleted.
+/// The inputs for the size of the disk reserve.
 #[derive(Debug, Default)]
 pub(super) struct DiskReserve {
     is_any_waiting: AtomicBool,
@@ -66,7 +65,7 @@ impl Waiting {
         );
     }
 
-    /// Returns the offset from which the log must be retained. The log is flushed and confirmed up to `durable_end`.
+    /// The log is flushed and confirmed up to `durable_end`.
     fn retain_from(&self, durable_end: i64) -> i64 {
         // Messages after this offset may not be in their consume queues yet.
         let dispatched = self.store.dispatcher().position().get();

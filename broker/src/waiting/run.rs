@@ -13,15 +13,13 @@ use super::queue::WaitQueue;
 use super::{Waiting, Work};
 
 const BACKOFF_MS: i64 = 100;
-/// Maximum sleep, so that the thread notices a clock change, or that the log cleaner wants to delete a file.
+/// Limits the sleep, so that the thread notices a clock change, or that retention wants to delete a file.
 const MAX_SLEEP_MS: i64 = 1_000;
 /// How long a backlog of due timers has priority over the delay levels.
 ///
-/// A level's messages should be delivered in order, but its oldest ones become timers when they are moved. Timers
-/// therefore go first.
-///
-/// Consumer retries use the levels, and a burst of timers must not hold them up. So after this period, timers and
-/// levels alternate.
+/// Timers go first, because a level's messages should be delivered in order, and its oldest ones become timers when
+/// they are moved. But consumer retries use the levels, and a burst of timers must not hold them up. So after this
+/// period, timers and levels alternate.
 const TIMER_PRIORITY_PERIOD: Duration = Duration::from_secs(1);
 
 impl Waiting {
@@ -31,8 +29,8 @@ impl Waiting {
             // A new timer wakes this thread only if it is due before `wakes_at`. During a round, every new timer must
             // do so, because the round may miss it.
             self.timers.wakes_at.store(i64::MAX, Ordering::SeqCst);
-            // `arrivals` counts the requests to wake this thread. It is read before the round, so that a request during
-            // the round ends the following sleep at once.
+            // Read the count of wake-up requests before the round, so that a request during the round ends the
+            // following sleep at once.
             let seen_arrivals = self.delay.arrivals();
             let started_ms = self.clock.now_ms();
             let next_ms = self.deliver_round(started_ms, &mut timers_busy_since);
@@ -52,16 +50,16 @@ impl Waiting {
         }
     }
 
-    /// Returns the Unix time in ms of the next round. `timers_busy_since` keeps, across rounds, the time at which the
-    /// current backlog of due timers began.
+    /// Returns the Unix time in ms of the next round. `timers_busy_since` is when the current backlog of due timers
+    /// began.
     pub(crate) fn deliver_round(
         &self,
         now_ms: i64,
         timers_busy_since: &mut Option<Instant>,
     ) -> i64 {
         let latest_wakeup_ms = now_ms + MAX_SLEEP_MS;
-        // Deliver nothing until the broker has caught up with the catalog. A topic may have been deleted meanwhile, and
-        // a delivery would look like a new message of that topic, which the deletion does not cover.
+        // Deliver nothing until the broker has caught up with the catalog, because a topic may have been deleted
+        // meanwhile. A message delivered to that topic would look newer than the deletion, and so would survive it.
         if !self.log.catch_up.serves() {
             return now_ms + BACKOFF_MS;
         }

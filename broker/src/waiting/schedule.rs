@@ -1,12 +1,12 @@
-//! Orders timers by due time. Their queue has them in arrival order. Of each block, memory holds only the *earliest*
-//! timer, which is due first. When it is due, the block's other timers are read from the queue. So ten million timers
-//! take a few megabytes, however their times are spread.
+//! Orders timers by due time, whereas their queue has them in arrival order. Memory holds only the earliest timer of
+//! each block. When that timer is due, the block's other timers are read from the queue. So ten million timers take a
+//! few megabytes, however their times are spread.
 //!
 //! Each round of delivery goes like this:
 //!
 //! 1. `load_new` adds the timers that have arrived.
-//! 2. `take_due` reads the block of the earliest timer, hands out what is due, and keeps the earliest of the rest. It
-//!    repeats that while timers are due. Those handed out are *taken*: out of the schedule, but not finished yet.
+//! 2. `take_due` reads the block of the earliest timer, returns the due timers, and keeps the earliest of the rest. It
+//!    repeats that while timers are due. The returned timers are *taken*: out of the schedule, but not finished yet.
 //! 3. The caller delivers them. If that fails, it puts them back with `add`.
 
 use std::collections::{BTreeSet, HashMap};
@@ -22,7 +22,6 @@ pub(crate) struct Timer {
     pub(crate) due_ms: i64,
     /// The message's offset in its internal queue.
     pub(crate) offset: i64,
-    /// The commit log offset of the record.
     pub(crate) log_offset: i64,
     /// The record's size, or 0 if the record is lost.
     pub(crate) size: i64,
@@ -176,8 +175,7 @@ impl Schedule {
         Ok(due)
     }
 
-    /// Drops all timers up to and including `last`, which is `(due_ms, offset)`. A paged listing of timers calls this
-    /// on its own copy of the schedule, to continue after the previous page.
+    /// Drops all timers up to and including `last`, which is `(due_ms, offset)`.
     pub(super) fn skip_to(
         &mut self,
         last: (i64, i64),

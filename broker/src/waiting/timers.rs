@@ -29,7 +29,6 @@ pub(crate) const LATENESS_BUCKETS_MS: [i64; 8] = [2, 5, 10, 50, 250, 1_000, 10_0
 pub(crate) struct Timers {
     /// The waiting timers by due time. Empty on a slave.
     pub(super) schedule: Mutex<Schedule, { rank::SCHEDULE }>,
-    /// Caches for the admin requests that list waiting timers.
     pub(super) listings_by_time: ListingCache<Schedule>,
     pub(super) listings_by_key: ListingCache<BTreeSet<Timer>>,
     /// The Unix time in ms at which the delivery thread will wake by itself. It need not be woken for a later timer.
@@ -65,19 +64,18 @@ impl Waiting {
         let due = schedule.take_due(now_ms, MAX_BATCH_SIZE, &queue, finished)?;
         let delivery = self.copy_timers(&queue, &due, CopyTarget::Topic);
         if delivery.is_err() {
-            // Put the timers back for the next attempt. They go back one by one, because a call of `add` takes only
-            // timers of the same block.
+            // Put the timers back one by one, because `add` takes only timers of the same block.
             due.chunks(1).for_each(|timer| schedule.add(timer));
         }
-        // Next, move the timers that keep the oldest log file from being deleted. In a log that consists mostly of
-        // waiting timers, that would copy much and free little. They are then moved only if the delivery has failed:
-        // the disk may be full, and only deleting the oldest file helps.
+        // Move the timers that keep the oldest log file from being deleted. If the log consists mostly of waiting
+        // timers, that would copy much and free little. In that case, move them only if the delivery has failed,
+        // because the disk may be full, and then only deleting the oldest file helps.
         let log = self.store.log();
         let log_bytes = log.max_offset().get() - log.min_offset().get();
         if delivery.is_err() || schedule.bytes() < log_bytes - log_bytes / MIN_GAIN_DIVISOR {
             let mut to_move = self.oldest_timers(&queue)?;
-            // If only a slave wants to delete the file, the move frees nothing on this disk, so the rule is stricter.
-            // Of the log that follows the oldest timer, at least half must be other data.
+            // If only a slave wants to delete the file, the move frees nothing on this disk. So the rule is stricter:
+            // at least half of the log after the oldest timer must be other data.
             let is_worth_moving = |first: &&Timer| {
                 self.log.local_deletion_offset().is_some()
                     || schedule.bytes() * 2 <= self.log.end() - first.log_offset
@@ -96,7 +94,8 @@ impl Waiting {
             }
         }
         delivery?;
-        // Due times are whole milliseconds, so only a delivery in the following millisecond is certainly not early.
+        // Due times are whole milliseconds, so wait for the following millisecond to be sure that the delivery is not
+        // early.
         Ok(schedule.next_due_ms().map(|due| due.saturating_add(1)))
     }
 

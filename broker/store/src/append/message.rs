@@ -36,7 +36,8 @@ pub struct AppendMessage<'a> {
     pub store_host: SocketAddr,
     /// Failed deliveries so far.
     pub reconsume_times: i32,
-    /// Physical offset of the half message, for commit and rollback records, else 0.
+    /// The log offset of the half message in a committed message, the broker's encoded origin in other copies and in op
+    /// messages, else 0.
     pub prepared_transaction_offset: i64,
     pub body: &'a [u8],
     /// Properties text. The store removes `__CRC32#` from it, and adds its own.
@@ -75,7 +76,7 @@ pub(crate) struct PreparedMessage {
     /// The part of `len` that the seal takes.
     pub(crate) checksum_len: usize,
     pub(crate) body_hash: BodyHash,
-    /// The properties to store instead of the message's, if the message still carries the seal of another record.
+    /// The properties to store instead of the message's own, if those still carry the seal of another record.
     pub(crate) cleaned_properties: Option<PropertiesBuf>,
     /// What the dispatcher needs from the properties, so that it need not parse the record. `None` if the message was
     /// refused, or if the dispatcher has to parse the record anyway (delayed messages).
@@ -118,9 +119,9 @@ impl AppendMessage<'_> {
         }
     }
 
-    /// Returns the properties without the seal. A message carries a seal if an application has consumed it and sends it
-    /// on. `None` if there is no seal. Invalid properties also give `None`, so that `validated_len` sees them unchanged
-    /// and refuses the message.
+    /// Returns the properties without the seal, which a message carries if an application has consumed it and sends it
+    /// on. Returns `None` if there is no seal. Invalid properties also give `None`, so that `validated_len` sees them
+    /// unchanged and refuses the message.
     fn properties_without_seal(&self) -> Option<PropertiesBuf> {
         let texts = [self.properties, self.appended_properties];
         let has_seal = texts

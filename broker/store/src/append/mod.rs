@@ -4,9 +4,8 @@
 //! at most 64 messages or 256 KiB at a time. Under it, each message gets its queue offset, and its record is written to
 //! its final position and checksummed. Then the records are published together.
 //!
-//! An append does not wait for the disk. If the preallocator is behind, the append finds *no room*, and the caller gets
-//! a [`RoomTicket`] on which to wait before it retries. A full disk refuses the append instead. There is no allocation
-//! per message or batch once the scratch memory has grown.
+//! An append does not wait for the disk. If it finds no room, the caller waits on a [`RoomTicket`] and retries. If the
+//! disk is full, the append is refused. There is no allocation per message or batch once the scratch memory has grown.
 //!
 //! A *unit* is stored or refused as a whole: one message, or one client batch.
 //!
@@ -73,9 +72,8 @@ pub(crate) enum Notify {
 pub enum Author<'a> {
     /// Messages for consumers.
     Producer,
-    /// The broker's copies of waiting messages, such as delayed or timed ones. An old log file cannot be deleted until
-    /// its waiting messages are copied. So these appends are accepted even if the disk is above its usage limit, or if
-    /// `maxMessageSize` was lowered.
+    /// The broker's copies of waiting messages. They are accepted even if the disk is above its usage limit or
+    /// `maxMessageSize` was lowered, because an old log file cannot be deleted until its waiting messages are copied.
     Timer,
     /// A record of the broker's journal. It is admitted by [`Gate::check_journal`], may be longer than
     /// `maxMessageSize`, and may use the space that is withheld from producers.
@@ -94,9 +92,9 @@ pub(crate) struct Appender {
     counters: Arc<Counters>,
     clock: StoreClock,
     max_message_size: AtomicUsize,
-    /// The size of the headroom, which `check_room` explains.
+    /// See `check_room`.
     journal_headroom: AtomicUsize,
-    /// The size of the reserve, which `check_room` explains.
+    /// See `check_room`.
     reserved_bytes: AtomicUsize,
     /// Whether appends of `Author::Timer` may currently use the reserved bytes.
     timer_may_use_reserve: AtomicBool,
@@ -118,7 +116,6 @@ struct State {
 }
 
 impl State {
-    /// Whether records of `len` bytes and an end mark fit into the current file.
     fn fits(&self, len: usize) -> bool {
         (self.current.as_ref()).is_some_and(|current| current.writer.room() >= len + BLANK_LEN)
     }
@@ -150,7 +147,7 @@ enum LockedAppend {
 }
 
 thread_local! {
-    /// Prepared messages of the last append. Kept to reuse the memory.
+    /// Kept between appends to reuse the memory.
     static SCRATCH: RefCell<Vec<PreparedMessage>> = const { RefCell::new(Vec::new()) };
 }
 
@@ -222,7 +219,7 @@ impl Appender {
         }
     }
 
-    /// Appends the messages in rounds, taking the lock once per round, until all have an outcome or there is no room.
+    /// Takes the lock repeatedly, until all messages have an outcome or there is no room.
     fn append_prepared(
         &self,
         author: Author<'_>,
@@ -351,8 +348,8 @@ impl Appender {
         }
     }
 
-    /// Publishes the `count` records that were written since the lock was taken. `bytes` is their total length. After
-    /// an error, the caller must roll them back.
+    /// Publishes the `count` records, of `bytes` in total, that were written since the lock was taken. After an error,
+    /// the caller must roll them back.
     #[inline(always)]
     fn publish_written(
         &self,
@@ -461,8 +458,8 @@ impl Appender {
     }
 
     /// Makes sure that `len` bytes and an end mark fit into the current file, and that their pages are ready. Starts
-    /// the next file if this one is too full. `Err(None)` means that the preallocator is still working, so the caller
-    /// should wait; `Err(Some(_))` means that the append is refused.
+    /// the next file if necessary. `Err(None)` means that the preallocator is still working, so the caller should wait.
+    /// `Err(Some(_))` means that the append is refused.
     fn ensure_room(
         &self,
         state: &mut State,
@@ -517,15 +514,14 @@ impl Appender {
             }
             Author::Journal { .. } => (0, 0),
         };
-        // Refuse an append that would use the journal's headroom, if creating the next file has failed. If that file is
-        // merely not ready yet, the append may go ahead.
+        // Refuse an append that would use the journal's headroom, but only if creating the next file has failed, not if
+        // that file is still being created.
         if current.writer.room() < len + headroom
             && let Err(refusal @ Some(_)) = self.preallocator.check_spare(current.file.end())
         {
             return Err(refusal);
         }
-        // Refuse an append that would use the disk's reserve. The reserve serves to free the oldest file, so it does
-        // not apply while the current file is the only one.
+        // The reserve serves to free the oldest file, so it does not apply while the current file is the only one.
         if current.next_offset() + (len + headroom + reserve) as i64
             > self.preallocator.space_limit()
             && reserve > 0

@@ -48,7 +48,6 @@ impl QueueOffsets {
         }
     }
 
-    /// Adds the topic if it is new, and caches the result.
     fn topic_index(&mut self, topic: &str) -> usize {
         let topic_index = match self.topics.get(topic) {
             Some(topic_index) => *topic_index,
@@ -104,8 +103,7 @@ impl QueueOffsets {
         queues.filter(|(_, next)| *next > 0)
     }
 
-    /// Sets the next offset of `record`'s queue to the record's own queue offset plus 1. This lowers the next offset if
-    /// the topic was deleted and created again.
+    /// This lowers the queue's next offset if the topic was deleted and created again.
     pub(crate) fn advance_past(&mut self, record: &RecordRef<'_>) {
         if has_queue_offset(record.sys_flag()) {
             *self.next_mut(record.topic(), record.queue_id()) =
@@ -118,7 +116,7 @@ impl QueueOffsets {
         *next = offset.max(*next);
     }
 
-    /// Resets a topic, so that its queues start at 0 again. Its name stays in the table.
+    /// The topic's queues start at 0 again, but its name stays in the table.
     pub(crate) fn forget_topic(&mut self, topic: &str) {
         if let Some(topic_index) = self.topics.get(topic) {
             self.offsets[*topic_index] = TopicOffsets::default();
