@@ -1,6 +1,5 @@
-//! The store's part in backup and restore. A backup is a range of the commit log and a queue list, which has the start
-//! offsets of the consume queues and the deleted topics. A restored store rebuilds its queues and index from them when
-//! it is first opened.
+//! The store's part in backup and restore. A backup is a range of the commit log and a queue list, from which a
+//! restored store rebuilds its queues and index when it is first opened.
 
 use std::fmt::Write as _;
 use std::io;
@@ -55,8 +54,8 @@ pub fn catalogue(store: &Store, first: i64) -> String {
 /// Filters the queue list `text` for a log that ends at `end`: drops the topic deletions after `end`, and keeps the
 /// queues' start offsets only if `with_queues` is set.
 ///
-/// A backup is made in several runs, each with its own queue list. A restore joins two lists: that of the run in which
-/// the restored log starts, with `with_queues`, and that of the last run, without it.
+/// A backup is made in several runs, each with its own queue list. A restore joins two of these lists. It sets
+/// `with_queues` for the list of the run in which the restored log starts, but not for the list of the last run.
 pub fn catalogue_until(text: &str, end: i64, with_queues: bool) -> String {
     let is_included = |line: &&str| match line.split_once("\tdeleted\t") {
         Some((_, below)) => below.parse().is_ok_and(|below: i64| below <= end),

@@ -1,5 +1,4 @@
-//! The checkpoint file, which tells recovery how much of the commit log, the consume queues and the key index is on
-//! disk (`StoreCheckpoint` of RocketMQ 4.9.8).
+//! The checkpoint file (`StoreCheckpoint` of RocketMQ 4.9.8).
 //!
 //! | offset | bytes | content |
 //! |---|---|---|
@@ -84,8 +83,8 @@ impl CheckpointContent {
         }
     }
 
-    /// Called before the queue entries of the records at or after log offset `from` are rewritten. Lowers the
-    /// dispatched offset to `from`, if the file has one, so that these entries no longer count as on disk.
+    /// Call this before rewriting the queue entries of the records from log offset `from` on, so that these entries no
+    /// longer count as on disk.
     pub(crate) fn lower_dispatched_offset(
         &self,
         disk: &dyn Disk,
@@ -102,9 +101,9 @@ impl CheckpointContent {
         content.write(disk, root)
     }
 
-    /// Lowers the dispatched and the entered offset to `from`, before a damaged range of the log that begins there is
-    /// repaired. The repaired records have never had queue entries, so their queue may not exist. With a higher entered
-    /// offset, recovery would conclude that their topic was deleted.
+    /// Lowers the dispatched and the entered offset to `from`. Call this before repairing a damaged range of the log
+    /// that begins there. The repaired records have never had queue entries, so their queue may not exist. With a
+    /// higher entered offset, recovery would conclude that their topic was deleted.
     pub(crate) fn mark_never_dispatched(
         &self,
         disk: &dyn Disk,
@@ -168,7 +167,6 @@ impl CheckpointContent {
     }
 }
 
-/// Encodes an offset, followed by its own checksum.
 fn encode_offset(offset: i64) -> Vec<u8> {
     let word = offset.to_be_bytes();
     [&word[..], &crc32fast::hash(&word).to_be_bytes()].concat()
@@ -191,8 +189,7 @@ pub(crate) struct CheckpointFile {
 }
 
 impl CheckpointFile {
-    /// Reads the file. If it is missing, short or unreadable, its values are unknown, and recovery must check the log
-    /// itself.
+    /// If the file is missing, short or unreadable, its values are unknown, and recovery must check the log itself.
     pub(crate) fn read(disk: &dyn Disk, root: &Path) -> Result<Self, StoreError> {
         let path = root.join("checkpoint");
         if !disk.exists(&path) {
@@ -263,7 +260,7 @@ impl Checkpoint {
             .map_err(|error| StoreError::io(&path, "stat", error))?
             != LEN as u64
         {
-            // Allocates its block, so that it can still be written when the disk is full.
+            // Allocate the block now, so that the file can still be written when the disk is full.
             file.allocate(0, LEN as u64)
                 .or_else(|_| file.set_len(LEN as u64))
                 .map_err(|error| StoreError::io(&path, "extend", error))?;
@@ -301,7 +298,7 @@ impl Checkpoint {
     }
 
     /// Records that queues and index are on disk up to the record that ends at `offset`, stored at `store_timestamp`.
-    /// The caller must read both values before it flushes, and call this afterwards.
+    /// The caller must read both values before it flushes, and call this after the flush.
     pub fn set_dispatched(&self, offset: i64, store_timestamp: i64) {
         self.logics_timestamp
             .store(store_timestamp, Ordering::Release);

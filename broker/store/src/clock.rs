@@ -14,7 +14,7 @@ pub enum StoreClock {
 }
 
 impl StoreClock {
-    /// Creates a test clock set to `now_ms`, and returns it with the atomic that controls its time.
+    /// Creates a test clock, and returns it with the atomic that controls its time.
     #[must_use]
     pub fn manual(now_ms: i64) -> (Self, Arc<AtomicI64>) {
         let time = Arc::new(AtomicI64::new(now_ms));

@@ -1,9 +1,8 @@
 //! Copies records of a master into the log of its slave, byte for byte and at the same offsets (`CommitLog` of
 //! RocketMQ 4.9.8).
 //!
-//! All records are checked before the append lock is taken, including their bodies, so that only valid records are
-//! written. Under the lock they are copied, one file at a time, and the next offsets of their queues are updated, so
-//! that the slave can become a master.
+//! All records, including their bodies, are validated before the append lock is taken. Under the lock they are copied
+//! one file at a time. The next offsets of their queues are updated too, so that the slave can become a master.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -46,7 +45,6 @@ pub enum ReplicaAppended {
 }
 
 impl ReplicaAppended {
-    /// Converts the result of an append at offset `at`, turning a misplaced append into an error.
     fn at(self, at: PhysicalOffset) -> Result<Appended, ReplicaError> {
         match self {
             Self::All { .. } => Ok(Appended::All),
@@ -88,7 +86,8 @@ struct FileChunk<'a> {
 }
 
 impl<'a> FileChunk<'a> {
-    /// Checks the complete records at the start of `bytes`, up to the end of a file. They start at offset `at`.
+    /// Validates the complete records at the start of `bytes`, up to the end of a file. `bytes` start at log offset
+    /// `at`.
     fn parse_first(at: i64, bytes: &'a [u8], file_size: i64) -> Result<Self, ReplicaError> {
         let file_end = at - at.rem_euclid(file_size) + file_size;
         let mut records = Vec::new();
@@ -102,8 +101,8 @@ impl<'a> FileChunk<'a> {
             match classify(rest, at, file_end, VerifyBody::Crc) {
                 Step::Record(record) => {
                     len += record.size();
-                    // The record leaves no room for an end mark in the local file. A master always leaves that room, so
-                    // its files must have a different size.
+                    // A master always leaves room for an end mark after a record. The local file has no such room, so
+                    // the master's files must have a different size.
                     if at + (record.size() + BLANK_LEN) as i64 > file_end {
                         return Err(size_mismatch);
                     }
@@ -137,8 +136,7 @@ impl<'a> FileChunk<'a> {
         Ok(Self { at, bytes, records })
     }
 
-    /// Advances each queue's next offset past the chunk's records. Returns the store time of the last record, or
-    /// `last_timestamp` if there is none.
+    /// Returns the store time of the last record, or `last_timestamp` if there is none.
     fn update_queue_offsets(&self, queues: &mut QueueOffsets, last_timestamp: i64) -> i64 {
         self.records
             .iter()
@@ -163,7 +161,6 @@ impl Appender {
             let at = at.plus(whole as i64);
             return Err(ReplicaError::CutShort { at });
         }
-        // Validate everything first, then append file by file.
         let (mut chunks, mut done) = (Vec::new(), 0);
         while let Some(rest) = bytes.get(done..).filter(|rest| !rest.is_empty()) {
             let chunk = FileChunk::parse_first(at.get() + done as i64, rest, self.log.file_size())?;
@@ -190,8 +187,8 @@ impl Appender {
         Ok(Appended::All)
     }
 
-    /// Appends a *hole*: bytes of one file that are damaged in the master's log too. Their range is added to `damage`
-    /// before a reader can see them.
+    /// Appends bytes of one file that are damaged in the master's log too. Their range is added to `damage` before a
+    /// reader can see them.
     pub(crate) fn append_hole(
         &self,
         at: PhysicalOffset,

@@ -1,7 +1,7 @@
 //! A handle to a commit log file that can be closed and reopened, to limit the number of open file descriptors.
 //!
-//! Normally the file is in a shared cache of open files, which may close it at any time; `get_or_open` then reopens it.
-//! While *pinned*, the handle holds the file open itself. A file is pinned in two situations:
+//! Normally the file is in a shared cache of open files, which may close it at any time. While *pinned*, the handle
+//! holds the file open itself. A file is pinned in two situations:
 //!
 //! - From when it is mapped for appends until it is synced to its end.
 //! - Just before it is deleted, so that current readers can finish although it cannot be reopened.
@@ -60,8 +60,7 @@ impl Descriptor {
                 self.cache.insert(self.id, Arc::clone(&file));
                 Ok(file)
             }
-            // Retention may have deleted the file since the check above. Retention pins a file before deleting it, so
-            // the pinned descriptor is then still readable.
+            // Retention may have deleted the file since the check above, but it pins a file before deleting it.
             Err(error) => self.pinned().ok_or(error),
         }
     }

@@ -1,7 +1,7 @@
 //! One file of the commit log. Offsets are those of the whole log unless stated otherwise.
 //!
-//! A file that is appended to stays pinned (held open) until all of it is synced, because the kernel may forget a
-//! failed write to a closed file.
+//! A file that is appended to stays pinned until all of it is synced, because the kernel may forget a failed write to a
+//! closed file.
 
 use std::fmt;
 use std::io;
@@ -58,7 +58,6 @@ impl LogFile {
         }
     }
 
-    /// Another handle to the same file, whose reads use `read_from`.
     pub(crate) fn for_reading(&self, read_from: ReadFrom) -> Self {
         Self {
             read_from,
@@ -115,11 +114,10 @@ impl LogFile {
         self.region.write().take();
     }
 
-    /// Called before the range `[from, to)` of log offsets is synced. Maps its pages as read-only, which makes the
-    /// sync cheaper.
+    /// Maps the pages of `[from, to)` as read-only, which makes the following sync cheaper.
     pub(crate) fn map_for_reading(&self, from: i64, to: i64) {
         if let Some(region) = self.region() {
-            // An error has no consequences: pages are mapped again when they are read.
+            // An error is harmless, because pages are mapped again when they are read.
             let _ = region.map_for_reading(self.local_range(from, to));
         }
     }
@@ -127,8 +125,7 @@ impl LogFile {
     /// Syncs at least the range `[from, to)` of log offsets. Everything before `from` must be synced already.
     ///
     /// Syncing the whole file would also write the zeroed pages ahead of the log's end. The kernel write-protects each
-    /// page that it has written to disk, so later appends would cause page faults there. That is why only a range is
-    /// synced.
+    /// page that it has written to disk, so later appends would cause page faults there.
     pub(crate) fn sync_range(&self, from: i64, to: i64) -> io::Result<()> {
         let mut failure = self.sync_failure.lock();
         if let Some(reason) = &*failure {
@@ -155,8 +152,8 @@ impl LogFile {
         within(from)..within(to)
     }
 
-    /// Asks the kernel, once, for more read-ahead. Called only when the file is read by system calls. A file that is
-    /// only appended to thus keeps the usual read-ahead for its page faults.
+    /// Asks the kernel, once, for more read-ahead. Call it only when the file is read by system calls, so that a file
+    /// that is only appended to keeps the usual read-ahead for its page faults.
     pub(crate) fn expect_sequential_reads(&self) {
         if !self.sequential_hint.is_completed()
             && let Some(file) = self.descriptor.get()
@@ -185,8 +182,8 @@ impl LogFile {
         }
     }
 
-    /// As [`LogFile::read`], but returns zeros for blocks that cannot be read and for the missing end of a file that
-    /// is too short. Returns the number of bytes and whether a block was skipped. Fails if the file cannot be opened.
+    /// As [`LogFile::read`], but returns zeros for unreadable blocks and for the missing end of a short file. Returns
+    /// the number of bytes and whether a block was skipped. Fails if the file cannot be opened.
     pub(crate) fn read_or_zeros(
         &self,
         at: i64,
@@ -201,7 +198,6 @@ impl LogFile {
             buffer.get_mut(len..).unwrap_or_default().fill(0);
             return Ok((available, false));
         }
-        // Retry block by block, so that only the unreadable blocks are lost.
         let mut skipped_block = false;
         let to_block_boundary = SALVAGE_BLOCK - self.position_of(at) as usize % SALVAGE_BLOCK;
         let (first, rest) = buffer.split_at_mut(to_block_boundary.min(available));

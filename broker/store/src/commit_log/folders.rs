@@ -37,8 +37,7 @@ impl LogFolders {
         &self.writable
     }
 
-    /// Chooses a folder for the new file: the writable folders take turns. Nearly full folders are left out, unless all
-    /// are nearly full. `None` if no folder is writable.
+    /// The writable folders take turns, except for those above `AVOID_ABOVE_PERCENT`. `None` if no folder is writable.
     pub(crate) fn path_for_new_file(
         &self,
         disk: &dyn Disk,
@@ -127,8 +126,8 @@ fn log_file(
 fn check_files(found: &[(i64, u64, PathBuf)], size: i64) -> Result<(), StoreError> {
     let mut previous: Option<(i64, u64)> = None;
     for (base, len, path) in found {
-        // A short file alone is no error, since a crash can leave one. But if the next file starts exactly at its end,
-        // the log was written with a smaller file size.
+        // A short file alone is not an error, since a crash can leave one. But if the next file starts exactly at its
+        // end, the log was written with a smaller file size.
         let follows_shorter_file = previous.is_some_and(|(previous_base, len)| {
             len < size as u64 && previous_base + len as i64 == *base
         });

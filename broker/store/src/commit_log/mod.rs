@@ -150,7 +150,7 @@ impl CommitLog {
     }
 
     /// The dispatch limit is the lower of two bounds: the readable end and the cap. The caller has just changed one of
-    /// them from `old_bound`. Wakes the dispatcher if the limit is now above `old_bound`.
+    /// them from `old_bound`.
     fn notify_if_limit_passes(&self, old_bound: i64) {
         // If two threads raise the two bounds at once, this fence lets at least one of them see both changes.
         fence(Ordering::SeqCst);
@@ -176,8 +176,8 @@ impl CommitLog {
         &self.grown
     }
 
-    /// Notified whenever [`CommitLog::max_offset`] has increased, for slaves that copy the log. [`CommitLog::grown`] is
-    /// not enough for them: that signal is not notified when the appending thread dispatches its messages itself.
+    /// Notified whenever [`CommitLog::max_offset`] has increased. Slaves that copy the log need this signal, because
+    /// [`CommitLog::grown`] is not notified when the appending thread dispatches its messages itself.
     #[must_use]
     pub fn extended(&self) -> &Signal {
         &self.extended
@@ -225,8 +225,8 @@ impl CommitLog {
         at.get() >= self.hot_from.load(Ordering::Acquire)
     }
 
-    /// A *span*: all hot bytes from `at` to the end of the file or of the published part. `None` if `at` is not hot.
-    /// This takes one allocation; slices of the result need none.
+    /// All hot bytes from `at` to the end of the file or of the published part. `None` if `at` is not hot. This
+    /// allocates once, and slices of the result allocate nothing.
     #[must_use]
     pub fn hot_span(&self, at: PhysicalOffset) -> Option<Bytes> {
         self.hot_bytes(at).map(Bytes::from_owner)
@@ -249,8 +249,8 @@ impl CommitLog {
         file.region()?.span(from..to)
     }
 
-    /// Reads `len` bytes at `at`, which must be in one file. Recent bytes are slices of the mapping. Others are
-    /// copied from the file: at once if the page cache has them, otherwise only if `may_wait` is set.
+    /// Reads `len` bytes at `at`, which must be in one file. Hot bytes are slices of the mapping. Cold bytes are copied
+    /// from the file: at once if the page cache has them, otherwise only if `may_wait` is set.
     ///
     /// # Errors
     /// When the read fails. Other ranges of the log may still be readable.
@@ -323,8 +323,8 @@ impl CommitLog {
         Ok(true)
     }
 
-    /// Deletes the oldest file, unless it is the only one. Slices that are in use stay valid. Returns its path and
-    /// the new first offset.
+    /// Deletes the oldest file, unless it is the only one. Returns its path and the new first offset. Slices that are
+    /// in use stay valid.
     ///
     /// # Errors
     /// When the file cannot be deleted; then it stays part of the log.
@@ -342,7 +342,6 @@ impl CommitLog {
         if let Err(error) = self.checkpoint.write() {
             tracing::warn!(%error, "the checkpoint gets the new start of the log later");
         }
-        // Keep a descriptor, so that current readers can go on after the file is unlinked.
         oldest.keep_open();
         self.disk
             .remove_file(&oldest.path)
@@ -469,7 +468,7 @@ impl CommitLog {
             .load(Ordering::Acquire)
             .saturating_sub(self.hot_window)
             .max(old);
-        // Wait until the window has moved by 1/16 of its size or by a file. Less is not worth a system call.
+        // A step smaller than both a file and 1/16 of the window is not worth a system call.
         if new - old < (self.hot_window / 16).min(self.file_size) {
             return;
         }
