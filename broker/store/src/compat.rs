@@ -1,4 +1,4 @@
-//! Wrappers that keep the store's public API backward compatible. Each calls the more general method that replaces it.
+//! Wrappers that keep the store's public API backward compatible.
 
 use crate::append::message::{AppendMessage, AppendOutcome};
 use crate::append::{Appended, Author};

@@ -1,5 +1,4 @@
-//! Settings of the store, with their RocketMQ keys and defaults (`MessageStoreConfig` of RocketMQ 4.9.8). The broker
-//! reads them from files and the command line.
+//! Settings of the store, with their RocketMQ keys and defaults (`MessageStoreConfig` of RocketMQ 4.9.8).
 
 use std::path::PathBuf;
 
@@ -40,7 +39,7 @@ pub struct StoreConfig {
     pub mapped_file_size_commit_log: u64,
     /// `mappedFileSizeConsumeQueue`, bytes; rounded up to a multiple of 20 by [`StoreConfig::consume_queue_file_size`].
     pub mapped_file_size_consume_queue: u64,
-    /// `enableConsumeQueueExt`: whether each consume queue has extension files, with filter data for its entries.
+    /// `enableConsumeQueueExt`: whether each consume queue has extension files.
     pub enable_consume_queue_ext: bool,
     /// `mappedFileSizeConsumeQueueExt`, bytes.
     pub mapped_file_size_consume_queue_ext: u64,

@@ -3,8 +3,8 @@
 //! a new file may take a second on a busy disk, and pages are needed meanwhile.
 //!
 //! An append may write up to the log offset `ready_until`. This offset can be in the spare, which is allocated, synced
-//! and mapped before the current file is full. How far `ready_until` lies ahead of the log's end depends on the load.
-//! The distance is short while few messages arrive, and doubles whenever appends use up the prepared pages quickly.
+//! and mapped before the current file is full. The distance from the log's end to `ready_until` is short while few
+//! messages arrive, and doubles whenever appends use up the prepared pages quickly.
 //!
 //! An append first takes a `ticket`, and then calls `check_ready` for its pages, and `check_spare` and `take_spare` if
 //! it needs the next file. If they are not ready, its caller waits with the ticket (`wait`, or `changed_since` in async
@@ -16,9 +16,8 @@
 //! metadata, so each later flush is a single write. But the disk then writes every byte twice, which pays off only for
 //! small flushes. So the zeros are not synced while flushes are large.
 //!
-//! Syncing zeros in the current file would delay its flushes. So a file is zeroed and synced in advance, while it is
-//! still the spare. The current file gets its zeros late only if it is the first since startup, or if appends overtake
-//! the zeroing.
+//! Syncing zeros in the current file would delay its flushes. So a file is zeroed and synced while it is still the
+//! spare. The current file is zeroed only if it is the first since startup, or if appends overtake the zeroing.
 //!
 //! The thread for pages also evicts old ones, see `CommitLog::evict_old_pages`.
 
@@ -134,7 +133,7 @@ impl State {
 }
 
 impl Preallocator {
-    /// Creates a preallocator that starts at the log's current end. The next file will start at `next_base`.
+    /// The next file will start at `next_base`.
     pub(crate) fn new(
         log: Arc<CommitLog>,
         gate: Arc<Gate>,
@@ -221,8 +220,7 @@ impl Preallocator {
         self.space_limit.load(Ordering::Relaxed)
     }
 
-    /// The refusal for an append that would use the disk's reserve. That space is kept for the records that must be
-    /// rewritten before the oldest file can be deleted.
+    /// The refusal for an append that would use the disk's reserve.
     pub(crate) fn no_space_refusal(&self, file: &LogFile) -> Arc<Refusal> {
         let known = self.state.lock().spare_refusal.clone();
         known.unwrap_or_else(|| {
@@ -303,7 +301,7 @@ impl Preallocator {
         while self.prepare_step_or_refuse(self.min_ahead_bytes) == Some(true) {}
     }
 
-    /// Calls `prepare_step`. If that fails, returns `None`, and appends that lack pages are refused with the error.
+    /// Returns `None` if `prepare_step` fails. Appends that lack pages are then refused with its error.
     fn prepare_step_or_refuse(&self, ahead: i64) -> Option<bool> {
         match self.prepare_step(ahead) {
             Ok(has_worked) => {
@@ -456,8 +454,7 @@ impl Preallocator {
         let Some(file) = spare.filter(|_| self.syncs_zeros()) else {
             return Ok(false);
         };
-        // `used` is how much of the current file, which precedes the spare, is filled. Zero as much of the spare, plus
-        // a lead of `max_ahead_bytes`.
+        // Zero as much of the spare as is `used` of the current file, plus a lead of `max_ahead_bytes`.
         let used = (self.log.max_offset().get() - (file.base - file.size)).max(0);
         let from = file.zeroed_to();
         if from >= file.end() || from - file.base > used.saturating_add(self.max_ahead_bytes) {
@@ -486,9 +483,9 @@ impl Preallocator {
         Ok(())
     }
 
-    /// Limits the number of open files. A file stays open until it is synced, and thousands of small files can fill up
-    /// between two flushes. So this syncs the file that lies `max_unsynced + 1` files before the new file at
-    /// `new_base`, unless a flush has synced it already.
+    /// Syncs the file that lies `max_unsynced + 1` files before the one at `new_base`, unless a flush has done so
+    /// already. This limits the number of open files, because a file stays open until it is synced, and thousands of
+    /// small files can fill up between two flushes.
     fn limit_unsynced_files(&self, new_base: i64) {
         let max_unsynced =
             (self.log.disk.file_caches().log.capacity() / UNSYNCED_DIVISOR).max(2) as i64;
@@ -572,9 +569,9 @@ impl Preallocator {
             self.zero_and_sync(&file, to)?;
             Populate::Clean
         } else {
-            // Write zeros before populating the mapping. For a write, the kernel allocates memory in large pieces; for
-            // a page fault, page by page. On a virtual machine that has to get the memory from its host first, page
-            // faults cost ten times as much. Zeroing is safe, because no append writes beyond `ready_until`.
+            // Write zeros before populating the mapping, because the kernel allocates memory in large pieces for a
+            // write, but page by page for page faults. On a virtual machine that must first get the memory from its
+            // host, page faults cost ten times as much. Zeroing is safe, because no append writes beyond `ready_until`.
             write_zeros(&file, from, to, io::ZEROS_LEN)?;
             Populate::ForWriting
         };

@@ -50,7 +50,6 @@ pub fn first_intact_run(bytes: &[u8], from: i64, file_size: i64) -> Option<Range
         })
 }
 
-/// Searches log files for candidates, and follows their chains.
 pub(crate) struct RecordSearch {
     scanner: LogScanner,
     files: Arc<Vec<Arc<LogFile>>>,
@@ -115,8 +114,8 @@ impl RecordSearch {
         while let Some(first) = self.next_record(from..known_end.saturating_add(1), &accepts)? {
             let begins_file = self.files.iter().any(|file| file.base == first.start);
             let beyond_any_body = known_end.min(first.start + LONGEST_RECORD as i64);
-            // Accept the record (the `else` branch) in two cases: its chain is unbroken up to `beyond_any_body`, or it
-            // begins a file. An imitation cannot begin a file, because no body spans files.
+            // Accept the record if its chain is unbroken up to `beyond_any_body`, or if it begins a file. An imitation
+            // cannot begin a file, because no body spans files.
             let Some(chain_end) = self
                 .find_chain_break(first.start..beyond_any_body)?
                 .filter(|_| !begins_file)

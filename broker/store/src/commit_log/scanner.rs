@@ -65,7 +65,7 @@ enum Source {
     Files(Arc<Vec<Arc<LogFile>>>),
 }
 
-/// The bytes that the scanner has loaded. They start at log offset `at`.
+/// The loaded bytes, which start at log offset `at`.
 #[derive(Debug, Default)]
 struct Window {
     at: i64,
@@ -154,8 +154,7 @@ impl LogScanner {
         }
         let head = self.window.slice(self.at, limit);
         let left_in_file = self.window.file_end - self.at;
-        // Load the whole record. If its stated size does not fit into the file, the size is damaged, and nothing more
-        // is loaded.
+        // Load the whole record, unless its stated size does not fit into the file and so must be damaged.
         if let (Some(size), Some(magic)) = (read_i32(head, TOTAL_SIZE_AT), read_i32(head, MAGIC_AT))
             && magic != MAGIC_BLANK
             && let Ok(size) = usize::try_from(size)
@@ -301,8 +300,8 @@ pub(crate) fn classify(bytes: &[u8], at: i64, file_end: i64, verify: VerifyBody)
             Step::Nothing { reason, size: None }
         }
         Verdict::Whole(record) => check_offset(record, at),
-        // The parser objects to the properties, but they do not look like an incomplete write: a producer may have put
-        // NUL bytes in them. Accept the record.
+        // Accept the record although the parser objects to its properties. They do not look like an incomplete write,
+        // and a producer may have put NUL bytes in them.
         Verdict::Damaged {
             record: Some(record),
             damage: Damage::Properties(soundness),

@@ -5,8 +5,8 @@
 //! - Before all messages: the first message. After all messages: the last message, not the queue's end.
 //! - Several messages in the same millisecond: whichever the binary search finds first.
 //!
-//! The search first selects one of the queue's files. RocketMQ uses the file's modification time, which is lost when a
-//! store is copied. This code uses the store time of each file's last message.
+//! The search first selects one of the queue's files, by the store time of each file's last message. RocketMQ uses the
+//! file's modification time instead, which is lost when a store is copied.
 
 use super::entry::QueueEntry;
 use super::queue::ConsumeQueue;

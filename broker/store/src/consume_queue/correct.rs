@@ -3,8 +3,8 @@
 //! While the store runs, `read::rebuild` repairs wrong entries. It notes the queue's `generation`, computes the correct
 //! entries from the log, compares them with `stored_entries`, and writes them with `replace`.
 //!
-//! Lost entries are detected with the queue list. At each checkpoint, that list records every queue's `extent`: the
-//! range of its entries on disk. At startup, recovery compares the queue's files with that extent:
+//! Lost entries are detected with the queue list, which records every queue's `extent` at each checkpoint. At startup,
+//! recovery compares the queue's files with that extent:
 //!
 //! 1. `confirm_end` and `has_lost_first_entries` detect entries that are missing at either end. Such a queue is rebuilt
 //!    from the log.
@@ -59,7 +59,8 @@ impl ConsumeQueue {
     /// Whether retention has deleted the record of an entry.
     pub(crate) fn has_expired(&self, queue_offset: i64, entry: &QueueEntry, log_min: i64) -> bool {
         // Retention raises the queue's minimum offset only some time after it has deleted a log file, so also check
-        // whether the entry points into that file. An entry that points below `min_log_offset` is damaged, not expired.
+        // whether the entry points into such a file. An entry that points below `min_log_offset` is damaged, not
+        // expired.
         let just_deleted = self.min_log_offset.load(Ordering::Acquire)..log_min;
         (entry.is_written() && just_deleted.contains(&entry.physical_offset))
             || queue_offset < self.stored_min()
@@ -112,7 +113,6 @@ impl ConsumeQueue {
         Ok(true)
     }
 
-    /// The range that the queue list records, so that the next startup can detect lost entries.
     pub(super) fn extent(&self) -> DurableExtent {
         DurableExtent {
             first: self.stored_min(),
@@ -149,16 +149,16 @@ impl ConsumeQueue {
         log_min: i64,
     ) -> Result<bool, StoreError> {
         let first = self.stored_min();
-        // The missing messages precede the queue's first remaining message. So they may still be in the log only if
+        // The missing messages precede the queue's first remaining message, so they can still be in the log only if
         // that message lies after `log_min`. A filler has no log offset, so it rules nothing out.
         let log_may_have_earlier =
             |entry: QueueEntry| entry.is_filler() || entry.physical_offset > log_min;
         Ok(first > listed_first && self.entry(first)?.is_some_and(log_may_have_earlier))
     }
 
-    /// Used at the end of recovery, if the queue's last messages may have been in a damaged range of the log. Adds
-    /// fillers at their offsets. Otherwise new messages would get those offsets, and consumers that are already past
-    /// them would skip the new messages.
+    /// Adds fillers at the offsets of the queue's last messages. Recovery ends with this if those messages may have
+    /// been in a damaged range of the log. Otherwise new messages would reuse their offsets, and consumers that are
+    /// already past those offsets would skip the new messages.
     ///
     /// `listed_next` is the queue's end according to the queue list, or 0 to go by the queue's files alone.
     pub(super) fn restore_end(&self, listed_next: i64) -> Result<(), StoreError> {

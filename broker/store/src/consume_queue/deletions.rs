@@ -1,8 +1,7 @@
 //! Keeps recovery from bringing deleted topics back. Deleting a topic removes its consume queues, but its records stay
 //! in the commit log, so recovery must know which ones to skip. It learns of deletions from two sources:
 //!
-//! 1. Recorded deletions. The queue list names the existing queues, and each deleted topic with the log offset of its
-//!    deletion.
+//! 1. Recorded deletions. The queue list names each deleted topic, with the log offset of its deletion.
 //! 2. Inferred deletions. A RocketMQ 4.9.8 broker, which may have used the store at any earlier time, records no
 //!    deletions. But if a record was once dispatched and its queue no longer exists, the queue must have been deleted.
 //!
@@ -19,7 +18,7 @@ use crate::checkpoint::CheckpointContent;
 
 pub(crate) type QueueIdsByTopic = HashMap<Box<str>, HashSet<i32>>;
 
-/// What recovery knows about deleted topics. The default value has no deletions, so no record is skipped.
+/// The default value has no deletions, so no record is skipped.
 #[derive(Debug, Default)]
 pub(crate) struct Deletions {
     deleted: DeletedTopics,
@@ -62,8 +61,7 @@ impl Deletions {
             let queues = known.entry(lost.topic.as_str().into()).or_default();
             queues.insert(lost.queue_id);
         }
-        // Below `entered_offset`, every record has had an entry in a listed queue. If the checkpoint lacks that field,
-        // use the dispatched offset. No deletion is inferred beyond the flushed part of the log.
+        // No deletion is inferred beyond the flushed part of the log.
         let flushed = checkpoint.flushed_offset.unwrap_or(0);
         let dispatched_below = checkpoint.entered_offset.or(checkpoint.dispatched_offset);
         Self {
@@ -97,8 +95,8 @@ impl Deletions {
         Self::from_queue_list(checkpoint, &queue_list, on_disk)
     }
 
-    /// Whether to ignore a record. That is so if it precedes a recorded deletion of its topic, or if it once had an
-    /// entry in a queue that no longer exists. A queue that recovery itself has removed for a rebuild does not count.
+    /// Whether a record precedes a recorded deletion of its topic, or once had an entry in a queue that no longer
+    /// exists. A queue that recovery itself has removed for a rebuild does not count.
     pub(crate) fn is_deleted(&self, record: &RecordRef<'_>) -> bool {
         let (topic, at) = (record.topic(), record.physical_offset());
         let deleted_below = self.deleted.get(topic);
@@ -108,8 +106,8 @@ impl Deletions {
                 && self.inferred.contains(topic, record.queue_id()))
     }
 
-    /// Whether the exact offset of the topic's deletion may be unknown. `is_deleted` may then let through records of
-    /// both the deleted topic and the recreated one.
+    /// Whether the exact offset of the topic's deletion may be unknown. `is_deleted` may then return false for records
+    /// of both the deleted topic and the recreated one.
     pub(crate) fn may_span_deletion(&self, topic: &str) -> bool {
         self.is_incomplete || self.topics_to_rebuild.contains(topic)
     }

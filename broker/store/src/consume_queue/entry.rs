@@ -46,8 +46,8 @@ impl QueueEntry {
         self.physical_offset >= 0 && self.size > 0
     }
 
-    /// Whether both entries refer to records, and this entry's record reaches beyond the start of `next`'s record. Then
-    /// one of the entries is damaged.
+    /// Whether both entries refer to records, and this entry's record reaches beyond the start of `next`'s record. If
+    /// so, one of the entries is damaged.
     pub(crate) fn is_out_of_order_with(&self, next: &Self) -> bool {
         next.physical_end().is_some() && self.physical_end() > Some(next.physical_offset)
     }

@@ -102,7 +102,7 @@ impl ExtWriter {
         self.written + self.pending.len() as i64
     }
 
-    /// Adds a unit and returns its address for the entry. `None` if it cannot be stored; then the entry contains the
+    /// Adds a unit and returns its address. Returns `None` if the unit cannot be stored, and the entry then gets the
     /// plain tags code.
     pub(crate) fn push(
         &mut self,

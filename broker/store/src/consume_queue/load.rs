@@ -1,7 +1,7 @@
 //! Finds the end of a queue's entries in its files, at startup.
 //!
-//! A store may have far more queues than it can keep files open, so each later step of recovery would have to reopen a
-//! queue's file. To avoid that, loading keeps the last entries in memory, with the other facts that those steps need.
+//! Loading keeps the last entries in memory, with the other facts that recovery needs later. Otherwise each step of
+//! recovery would have to reopen a queue's file, because a store may have far more queues than it can keep files open.
 
 use std::sync::atomic::Ordering;
 
@@ -57,8 +57,8 @@ impl ConsumeQueue {
     /// stop, the bytes after that end are not reliable. The entries of records below the log offset `flushed_below` are
     /// known to be on disk.
     ///
-    /// If files are missing in the middle, discards all files so that the queue is rebuilt from the log, and returns
-    /// the offset that the queue's next message would have had. Otherwise returns `None`.
+    /// Normally returns `None`. If files are missing in the middle, discards all files so that the queue is rebuilt
+    /// from the log, and returns the offset that the queue's next message would have had.
     pub(super) fn recover(
         &self,
         was_clean_stop: bool,
@@ -132,9 +132,9 @@ impl ConsumeQueue {
         };
         loop {
             let address = scanned.end * ENTRY_BYTES;
-            // Reading the hole of a sparse file fills the page cache with zeros, so stop at `data_end`. But if valid
-            // entries reach that far, read a little further. The next entry may extend into the hole, because a sparse
-            // copy of a file can turn an entry's last bytes (a tags code of 0) into a hole.
+            // Stop at `data_end`, because reading the hole of a sparse file fills the page cache with zeros. But if
+            // valid entries reach that far, read a little further, because a sparse copy of a file can turn an entry's
+            // last bytes (a tags code of 0) into a hole.
             let len = match data_end - address {
                 before_hole @ ENTRY_BYTES.. => before_hole.min(WALK_BATCH_ENTRIES * ENTRY_BYTES),
                 _ => SEARCH_BATCH_ENTRIES * ENTRY_BYTES,
