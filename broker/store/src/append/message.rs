@@ -36,8 +36,8 @@ pub struct AppendMessage<'a> {
     pub store_host: SocketAddr,
     /// Failed deliveries so far.
     pub reconsume_times: i32,
-    /// The log offset of the half message in a committed message, the broker's encoded origin in other copies and in op
-    /// messages, else 0.
+    /// In a committed message, the log offset of its half message. The broker's other copies, op messages and journal
+    /// records keep their encoded origin here. Otherwise 0.
     pub prepared_transaction_offset: i64,
     pub body: &'a [u8],
     /// Properties text. The store removes `__CRC32#` from it, and adds its own.
