@@ -10,8 +10,8 @@ use minimq_protocol::name::ClientNameError;
 use minimq_protocol::refusal::{self, RefusalKind};
 use minimq_remoting::{CallError, SendError, TlsError};
 
-/// The remark (the server's text) in [`Error::Refused`] may end with ` [refusal: KIND]`, which `refusal_kind` parses.
-/// The kind is kept in the text because a new field in that variant would be a breaking change.
+/// The remark in [`Error::Refused`] may end with ` [refusal: KIND]`. The kind is kept in the text because a new field
+/// in that variant would be a breaking change.
 const REFUSAL_KIND_PREFIX: &str = " [refusal: ";
 /// Brokers of mini-MQ 0.1.1 send no refusal kind. These substrings of their remarks identify `RefusalKind::NotMaster`.
 const LEGACY_NOT_MASTER_REMARKS: [&str; 2] = [
@@ -49,8 +49,7 @@ pub enum Error {
         /// Names the type, and says where the body differs from it.
         reason: Arc<str>,
     },
-    /// The message was not sent, because an earlier message with the same key has failed, and sending it would break
-    /// their order.
+    /// The message was not sent, because an earlier message with the same key has failed and their order must be kept.
     #[error("not sent, because an earlier message with its key has failed: {source}")]
     EarlierFailed {
         /// The error of the earlier message.
@@ -326,7 +325,7 @@ pub enum Error {
 }
 
 /// Replaces the link to RocketMQ's FAQ with our error reference. Servers keep RocketMQ's remarks verbatim for
-/// compatibility with its clients.
+/// compatibility with stock clients.
 fn replace_faq_link(remark: &str) -> String {
     match remark.split_once("\nSee http://rocketmq.apache.org/docs/faq/ for further details.") {
         Some((before, after)) => format!(
@@ -339,7 +338,7 @@ fn replace_faq_link(remark: &str) -> String {
 
 impl Error {
     /// Whether a broker has refused because it does not know the consumer's current subscription yet. The next
-    /// heartbeat sends it the subscription.
+    /// heartbeat carries the subscription.
     pub(crate) fn is_subscription_unknown(&self) -> bool {
         use minimq_protocol::code::response;
         let codes = [
@@ -394,9 +393,9 @@ impl Error {
         }
     }
 
-    /// Returns true if it is certain that no server has received the call's message or change, so that repeating the
-    /// call cannot create a duplicate. Read-only requests, such as route lookups, may have been sent. `false` means
-    /// that the call may or may not have taken effect.
+    /// Whether it is certain that no server has received the call's message or change, so that repeating the call
+    /// cannot create a duplicate. Read-only requests, such as route lookups, may have been sent. `false` means that the
+    /// call may or may not have taken effect.
     pub fn never_sent(&self) -> bool {
         match self {
             Error::Call(error) => error.never_sent(),

@@ -90,8 +90,8 @@ impl Error {
     }
 }
 
-/// `None` unless access control has refused the request. Brokers use the same result codes for such refusals and for
-/// transient failures, so the error text (`remark`) has to be inspected.
+/// `None` unless access control has refused the request. Brokers use the same result codes for transient failures, so
+/// only the remark tells the two apart.
 fn access_failure(code: i32, remark: &str) -> Option<ErrorKind> {
     let has_any = |parts: &[&str]| parts.iter().any(|part| remark.contains(part));
     let names_exception = has_any(&[

@@ -1,5 +1,4 @@
-//! Sends requests such as heartbeats to many servers in parallel, so that a hung server delays neither the other
-//! servers nor the caller.
+//! Sends requests to many servers in parallel, so that a hung server delays neither the other requests nor the caller.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,8 +39,8 @@ pub(crate) fn check_accepted(addr: &str, answer: Result<Command, CallError>) -> 
     expect_success(addr, answer?).map(drop)
 }
 
-/// Waits until all requests have ended, `timeout` has passed, or [`GRACE`] has passed since the first answer, whichever
-/// comes first. A refusal counts as an answer.
+/// Waits until all requests have ended, `timeout` has passed, or [`GRACE`] has passed since the first answer. A refusal
+/// counts as an answer.
 pub(crate) async fn wait(requests: Vec<PendingRequest>, timeout: Duration) {
     let mut requests = FuturesUnordered::from_iter(requests);
     let mut deadline = Instant::now() + timeout;
@@ -52,9 +51,8 @@ pub(crate) async fn wait(requests: Vec<PendingRequest>, timeout: Duration) {
     }
 }
 
-/// Sends *updates*, which are requests that tell a server the client's current state, such as heartbeats.
-/// Each server has at most one update in flight, so that an old state cannot overtake a new one. At most one more
-/// update waits, so that updates do not pile up.
+/// Sends *updates*: requests that tell a server the client's current state, such as heartbeats. Each server has at most
+/// one update in flight, so that an old state cannot overtake a new one. At most one more update waits.
 #[derive(Default)]
 pub(crate) struct StateUpdates(DashMap<String, Arc<ServerUpdates>>);
 
@@ -72,8 +70,7 @@ impl StateUpdates {
     }
 
     /// Runs `update` once the update in flight has ended. If another update is already waiting, drops `update` and
-    /// returns the waiting one. The waiting update has not read the client's state yet, so it will send the latest
-    /// state.
+    /// returns the waiting one, which has not read the client's state yet and so will send the latest.
     pub(crate) fn start(
         &self,
         core: &Core,

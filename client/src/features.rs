@@ -4,8 +4,7 @@ use minimq_protocol::compression::{CompressionError, CompressionType};
 
 use crate::error::{Error, Result};
 
-/// The names of the enabled features. A run-time value rather than only `cfg`, so that tests can simulate a build that
-/// lacks some.
+/// The names of the enabled features. They are a run-time value so that tests can simulate a build that lacks some.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Features(&'static [&'static str]);
 

@@ -135,7 +135,7 @@ pub(crate) struct Subscription {
 impl Subscription {
     pub(crate) fn new(topic: String, filter: Filter) -> Result<Self> {
         let text = match &filter.kind {
-            // Trim the text. Otherwise a `*` with spaces around it would be read as a tag, and match no message.
+            // Without the trim, a `*` with spaces around it would be read as a tag, and match no message.
             Kind::Tags(text) => Some(text.trim()),
             _ => None,
         };
@@ -177,7 +177,7 @@ impl Subscription {
         self.version.load(Ordering::Relaxed)
     }
 
-    /// Whether the filter is WebAssembly, which uses RocketMQ's "class filter" protocol.
+    /// WebAssembly filters use RocketMQ's "class filter" protocol.
     pub(crate) fn is_class_filter(&self) -> bool {
         matches!(self.filter.kind, Kind::Wasm { .. })
     }
@@ -216,7 +216,6 @@ impl Subscription {
         }
     }
 
-    /// `None` unless the filter is WebAssembly.
     pub(crate) fn filter_upload(&self, group: &str) -> Option<FilterUpload> {
         match &self.filter.kind {
             Kind::Wasm { name, module } => Some(FilterUpload {

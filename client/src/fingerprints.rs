@@ -12,7 +12,7 @@ use minimq_protocol::internal::fingerprint::fingerprints_in;
 #[derive(Debug, Default)]
 pub(crate) struct Fingerprints {
     by_address: DashMap<String, String>,
-    /// A filter server has no fingerprint, so the client checks the broker beside it instead.
+    /// A filter server has no fingerprint, so the client checks its broker instead.
     broker_by_filter_server: DashMap<String, String>,
 }
 

@@ -1,5 +1,5 @@
-//! Records why the application's message handler has failed on a message. The consumer attaches that reason to the
-//! message when it is retried or becomes a dead letter.
+//! Records why the application's handler has failed on a message. The consumer attaches the reason when the message is
+//! retried or becomes a dead letter.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ impl std::panic::RefUnwindSafe for HandlerFailure {}
 struct FailureDetails {
     text: Option<String>,
     /// Why the body could not be decoded. The `Error::Undecodable` given to the handler shares this `Arc`. If that
-    /// second reference still exists when the handler ends, the handler is assumed to have returned the error.
+    /// error still exists when the handler ends, the handler is assumed to have returned it.
     decode_error: Option<Arc<str>>,
 }
 

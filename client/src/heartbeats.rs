@@ -41,7 +41,6 @@ impl Core {
         fan_out::wait(self.start_heartbeats(), self.settings.request_timeout).await;
     }
 
-    /// Slaves get a heartbeat only if there are consumers.
     fn start_heartbeats(&self) -> Vec<PendingRequest> {
         self.heartbeats.forget_idle_servers();
         let has_consumers = !self.consumers.is_empty();
@@ -59,8 +58,8 @@ impl Core {
         let (core, remoting) = (self.weak.clone(), self.remoting.clone());
         let (addr, timeout) = (broker.to_owned(), self.settings.request_timeout);
         let heartbeat = async move {
-            // Read the groups only after connecting. If the client leaves a group while the connection is opening,
-            // `unregister` skips this broker. A list that was read earlier would then register the group again.
+            // Read the groups only after connecting. `unregister` skips a broker whose connection is still opening, so
+            // a list read earlier could register a group that the client has left meanwhile.
             let connection = remoting.connect(&addr).await?;
             let data = core.upgrade().ok_or(Error::Closed)?.heartbeat_data();
             if data.producer_data_set.is_empty() && data.consumer_data_set.is_empty() {

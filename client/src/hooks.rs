@@ -1,6 +1,6 @@
-//! Hooks: application code that runs before and after each send and each call of a consumer's handler, and at the end
-//! of transactions (`SendMessageHook` of RocketMQ 4.9.8). Hooks run inline, so they must be quick. The topic and group
-//! names that they see include the client's namespace prefix.
+//! Application code that runs before and after each send and each call of a consumer's handler, and at the end of
+//! transactions (`SendMessageHook` of RocketMQ 4.9.8). Hooks run inline, so they must be quick. The topic and group
+//! names that they see include the client's namespace.
 
 use std::time::Duration;
 

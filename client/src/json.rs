@@ -22,9 +22,8 @@ impl Message {
 }
 
 impl Delivery {
-    /// Parses the body of a received message as JSON. If the application's message handler returns the resulting error,
-    /// even wrapped in another error, the message is not retried: it becomes a dead letter at once, with the reason
-    /// attached.
+    /// Parses the body as JSON. If your handler returns the resulting error, even wrapped in another error, the message
+    /// is not retried: it becomes a dead letter at once, with the reason attached.
     pub fn json<'d, T: Deserialize<'d>>(&'d self) -> Result<T> {
         let body = self.body();
         // Some producers put a UTF-8 byte order mark before the JSON.

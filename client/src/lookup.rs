@@ -63,9 +63,8 @@ impl Core {
         }
     }
 
-    /// A name server that cannot reach a majority of the name servers closes the connection when it is asked for a
-    /// route, but answers other requests. So this function asks for the cluster info. If a server answers it, returns
-    /// an error that names the missing majority as the cause.
+    /// A name server that cannot reach a majority closes the connection on a route request, but answers other requests.
+    /// So if a server answers a request for the cluster info, returns an error that blames the missing majority.
     async fn find_lone_name_server(&self, timeout: Duration) -> Option<CallError> {
         let request = Command::request(request::GET_BROKER_CLUSTER_INFO);
         let answered = self.name_servers.call(&self.remoting, &request, timeout);
@@ -76,7 +75,6 @@ impl Core {
         })
     }
 
-    /// Runs `lookup`, but fails at `deadline`, which may come before the request's own timeout.
     pub(crate) async fn with_lookup_deadline<T>(
         &self,
         topic: &str,
@@ -126,8 +124,7 @@ impl Core {
             .entry(topic.into())
             .or_default()
             .clone();
-        // Only one task at a time fetches a topic's route. Tasks that have waited here reuse that task's route or
-        // failure.
+        // Only one task at a time fetches a topic's route. The tasks that have waited here reuse its result.
         let _fetching = lock.lock().await;
         if let Some(cached) = self.routes.topics.get(topic)
             && cached.fetched_at + max_age >= started
@@ -156,12 +153,12 @@ impl Core {
         Ok(route)
     }
 
-    /// Refreshes several routes, eight at a time to spare the name servers.
+    /// Refreshes eight routes at a time, to spare the name servers.
     pub(crate) async fn refresh_routes(&self, topics: &[String], max_age: Duration) {
         for chunk in topics.chunks(8) {
             join_all(chunk.iter().map(|topic| async move {
-                // Do not log the failure for a retry topic, or for a topic with a provisional route. Brokers create
-                // these topics on demand, so they may not exist yet.
+                // Brokers create retry topics and topics with a provisional route on demand, so these may not exist
+                // yet.
                 if let Err(error) = self.refresh_route(topic, max_age).await
                     && !(self.is_provisional(topic) || topic.starts_with(name::RETRY_PREFIX))
                 {
@@ -172,9 +169,8 @@ impl Core {
         }
     }
 
-    /// Refreshes the route after a request has failed. This is rate-limited, because all queues of a broker fail
-    /// together. Failed refreshes count towards the limit too, since the name servers may not know the topic for a
-    /// while.
+    /// Rate-limited, because all queues of a broker fail together. Failed refreshes count towards the limit too, since
+    /// the name servers may not know the topic for a while.
     pub(crate) async fn refresh_route_after_error(&self, topic: &str) {
         if self
             .routes
@@ -239,7 +235,6 @@ impl Core {
             .await
     }
 
-    /// The broker to ask for the offsets of a queue: the master, or a slave if there is no master.
     pub(crate) async fn master_or_slave(&self, queue: &MessageQueue) -> Result<String> {
         let broker_name = &queue.broker_name;
         match self.master(&queue.topic, broker_name).await {

@@ -1,5 +1,5 @@
-//! Polls the name servers for the lost masters of consumed topics. The client sends no request to such a master, so
-//! without polling it would notice the master's return only at the next periodic route refresh.
+//! Polls the name servers for the lost masters of consumed topics. The client sends no requests to a lost master, so it
+//! would otherwise notice the master's return only at the next periodic route refresh.
 
 use std::collections::BTreeMap;
 use std::sync::Weak;
@@ -25,7 +25,7 @@ pub(crate) async fn poll_lost_masters(core: Weak<Core>) {
     }
 }
 
-/// For each broker set with a lost master: the consumed topics from whose routes that master has disappeared.
+/// By broker name: the consumed topics whose routes have lost that set's master.
 fn lost_masters(core: &Core) -> BTreeMap<String, Vec<String>> {
     let mut lost: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for topic in core.consumed_topics() {

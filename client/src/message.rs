@@ -28,8 +28,7 @@ pub struct Message {
     pub(crate) flag: i32,
     tag: Option<String>,
     keys: String,
-    /// A key that is invalid because it contains a space, the separator of keys. Kept so that the send can name it in
-    /// its error.
+    /// A key that contains a space, the separator of keys. It is kept so that the send can name it in its error.
     key_with_space: Option<Box<str>>,
     pub(crate) delay_level: i32,
     no_wait: bool,
@@ -56,7 +55,7 @@ impl Message {
         }
     }
 
-    /// Sets the tag, by which consumers can filter.
+    /// Sets the tag.
     ///
     /// ```
     /// # use minimq_client::Message;
@@ -129,7 +128,7 @@ impl Message {
         )
     }
 
-    /// Replaces any earlier timer. `WISHES` lists the properties that request a delivery time.
+    /// `WISHES` lists the properties that request a delivery time.
     fn with_timer(mut self, property: &'static str, time: Duration) -> Self {
         self.reserved_properties
             .retain(|(existing, _)| !WISHES.contains(existing));
@@ -143,7 +142,6 @@ impl Message {
             .any(|(name, _)| WISHES.contains(name))
     }
 
-    /// Whether the application has set one of the `WISHES` through the method `property`.
     fn has_user_timer_property(&self) -> bool {
         self.user_properties
             .iter()
@@ -323,7 +321,7 @@ impl Message {
         Ok(())
     }
 
-    /// Visits the properties in order, except for `UNIQ_KEY`, which holds the unique id.
+    /// Skips `UNIQ_KEY`, which holds the unique id.
     fn each_property(&self, mut visit: impl FnMut(&str, &str)) {
         for (name, value) in &self.user_properties {
             visit(name, value);
@@ -351,7 +349,7 @@ impl Message {
         len
     }
 
-    /// Encodes the properties. Fails if they are too long for a broker to store.
+    /// Fails if the encoded properties are too long for a broker to store.
     pub(crate) fn properties(&self, unique_key: &str) -> Result<PropertiesBuf> {
         let mut text = PropertiesBuf::new();
         self.put_properties(&mut text, unique_key)?;

@@ -71,8 +71,8 @@ impl NameServers {
         self.state.read().behind_gateway.clone()
     }
 
-    /// Remembers the fingerprints in an answer, and whether it came from a gateway. A gateway adds `GATEWAY_FIELD`,
-    /// which lists the name servers behind it. After such an answer, the client dials through the gateway.
+    /// A gateway adds `GATEWAY_FIELD`, which lists the name servers behind it. After such an answer, the client dials
+    /// through the gateway.
     pub(crate) fn record_answer(&self, answer: &Command) {
         self.fingerprints.record(answer);
         self.state.write().behind_gateway = answer.ext.get(GATEWAY_FIELD).map(parse);
@@ -118,7 +118,7 @@ impl NameServers {
                 Ok(Some((_, Err(error)))) => {
                     tracing::debug!(%error, "name server does not answer");
                     // Prefer the error of a server that has closed the connection. That server is running, so its error
-                    // tells more.
+                    // is more informative.
                     last_error = last_error.filter(is_closed).or(Some(error));
                 }
                 Ok(None) => break,
@@ -145,9 +145,8 @@ pub(crate) fn is_closed(error: &CallError) -> bool {
     matches!(error, CallError::Send(SendError::Closed { .. }))
 }
 
-/// Adds two fields to a lookup. One says that this client understands gateways, so a gateway leaves the
-/// cluster-internal addresses in the answer. The other asks for the brokers' fingerprints. Servers without these
-/// extensions ignore them.
+/// `KNOWS_GATEWAYS_FIELD` makes a gateway leave the cluster-internal addresses in the answer. `FINGERPRINTS_FIELD` asks
+/// for the brokers' fingerprints. Servers without these extensions ignore both.
 pub(crate) fn with_lookup_fields(request: Command) -> Command {
     request
         .with_ext(KNOWS_GATEWAYS_FIELD, "true")

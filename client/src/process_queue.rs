@@ -1,5 +1,4 @@
-//! A consumer's buffer for one queue, which tracks messages from their pull until they are consumed (`ProcessQueue` of
-//! RocketMQ 4.9.8). A pure data structure without clocks or I/O.
+//! A consumer's buffer for one queue (`ProcessQueue` of RocketMQ 4.9.8). It uses no clocks or I/O.
 //!
 //! A message is *unfinished* from its pull until its consumption has ended. Until it is taken for consumption, it is
 //! also *waiting*. The committed offset never passes an unfinished message.
@@ -12,8 +11,7 @@ pub(crate) struct BufferLimits {
     pub(crate) messages: usize,
     /// The total size of the bodies.
     pub(crate) bytes: usize,
-    /// The maximum *span*: the offset distance between the first and the last unfinished message. `None` means no
-    /// limit.
+    /// The maximum offset distance between the first and the last unfinished message. `None` means no limit.
     pub(crate) span: Option<i64>,
 }
 
@@ -73,8 +71,6 @@ impl<M> ProcessQueue<M> {
         }
     }
 
-    /// The offset to commit: the offset of the first unfinished message, or if there is none, the offset of the next
-    /// pull.
     pub(crate) fn committable_offset(&self) -> i64 {
         self.unfinished
             .keys()
@@ -108,7 +104,6 @@ impl<M> ProcessQueue<M> {
         ))
     }
 
-    /// Always false if there are no messages.
     pub(crate) fn is_full(&self, limits: &BufferLimits) -> bool {
         let Some((first, last)) = self.bounds() else {
             return false;
