@@ -17,9 +17,9 @@
 //! # }
 //! ```
 //!
-//! Each client has a background thread, which pulls, commits and sends heartbeats. The client may be called from any
-//! other thread, including from an asynchronous task. A call blocks the calling thread. Hooks and callbacks run on the
-//! background thread; if they call the same client, the call returns an error instead of deadlocking.
+//! Each client has a background thread, which pulls, commits and sends heartbeats. A call blocks the calling thread,
+//! and may come from any other thread, even from an asynchronous task. Hooks and callbacks run on the background
+//! thread. If they call the same client, the call returns an error instead of deadlocking.
 
 use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::sync::{Arc, mpsc};
@@ -87,8 +87,8 @@ impl BackgroundRuntime {
         result.unwrap_or_else(|panic| resume_unwind(panic))
     }
 
-    /// Runs `shutdown` and waits for it. If called on the background thread, which must not block, it drops `shutdown`
-    /// without running it. The asynchronous client, producer or consumer then shuts down once its handles are dropped.
+    /// On the background thread, which must not block, `shutdown` is dropped without running. The asynchronous client,
+    /// producer or consumer then shuts down once its handles are dropped.
     fn run_shutdown(&self, shutdown: impl Future<Output = ()> + Send + 'static) {
         let _ = self.run(shutdown.map(Ok));
     }

@@ -22,8 +22,7 @@ use crate::requests::BrokerRequests;
 use crate::settings::Settings;
 use crate::time_limits;
 
-/// The upper limit of `ClientBuilder::max_silence`. TCP keepalive probes are sent at half that setting, and Linux
-/// limits their interval to 32,767 s.
+/// TCP keepalive probes are sent at half of `ClientBuilder::max_silence`, and Linux limits their interval to 32,767 s.
 const MAX_SILENCE: Duration = Duration::from_secs(18 * 3600);
 
 /// Builder of a [`Client`]. Time limits and periods must be at least 1 ms, and `Duration::MAX` means never.
@@ -81,8 +80,8 @@ impl ClientBuilder {
         self
     }
 
-    /// The instance name in the client id, `ip@instance`. The default consists of the process id and a random number,
-    /// so that it is unique even between containers. Two running clients must never have the same name.
+    /// The instance name in the client id, `ip@instance`. Two running clients must never have the same name. The
+    /// default consists of the process id and a random number, so it is unique even between containers.
     ///
     /// A broadcasting consumer's offset file is named after the instance, so such a consumer needs the same name after
     /// a restart.
@@ -171,9 +170,9 @@ impl ClientBuilder {
         self
     }
 
-    /// How long a server may stay silent: 25 s by default. A connection is replaced if a request has timed out on it,
-    /// and it has received nothing for this long. After a shorter silence, only the request fails. Choose a time longer
-    /// than the longest pause of a broker. At most 18 hours.
+    /// How long a server may stay silent: 25 s by default, and at most 18 hours. When a request times out, its
+    /// connection is replaced if it has received nothing for this long. Otherwise only the request fails. Choose a time
+    /// longer than the longest pause of a broker.
     pub fn max_silence(mut self, time: Duration) -> Self {
         self.max_silence = time;
         self
@@ -300,7 +299,8 @@ impl Client {
         ClientBuilder::default()
     }
 
-    /// A client with the default settings. `name_servers`: `host:port` joined by `;`; empty means `NAMESRV_ADDR`.
+    /// A client with the default settings. `name_servers` lists `host:port`, joined by `;`. If it is empty, the
+    /// environment variable `NAMESRV_ADDR` is used.
     ///
     /// ```no_run
     /// # use minimq_client::*;

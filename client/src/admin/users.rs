@@ -122,7 +122,7 @@ impl Admin {
         .map(drop)
     }
 
-    /// The policies of a subject (3009). `None` if it has no entry.
+    /// The policies of a subject (3009). `None` if the subject has no entries.
     pub async fn acl(&self, addr: &str, subject: &str) -> Result<Option<AclInfo>> {
         let request = Command::request_with(request::AUTH_GET_ACL, &subject_header(subject));
         self.fetch_optional(addr, request).await

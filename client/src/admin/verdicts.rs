@@ -56,7 +56,7 @@ impl Admin {
         group: &str,
     ) -> Result<Option<FilterVerdict>> {
         let record = message.record();
-        // Filters are attached to the original topic. A record in a retry topic names that topic in a property.
+        // Filters are attached to the original topic, which a retried message names in a property.
         let topic = record
             .properties()
             .get(RETRY_TOPIC)
@@ -88,8 +88,6 @@ impl Admin {
             .with_ext(DRY_RUN, "true")
             .with_body(message.record().clone().into_raw());
         let answer = self.call(addr, request).await?;
-        // The policy says what happens to a message on which the filter fails. Only `Pass` and `Drop` give a definite
-        // verdict.
         let policy = &*attachment.on_error;
         let on_error = OnError::parse(policy);
         let blocks_queue = on_error == OnError::Fail && answer.ext.get(FAILURE).is_some();
@@ -107,7 +105,6 @@ impl Admin {
             ),
         };
         let explanation = format!("the group's filter {} {action}", attachment.filter());
-        // The filter was attached after the message was stored, so the group may have consumed the message unfiltered.
         if attachment.attached_timestamp > message.stored_ms() {
             let verdict = FilterVerdict::uncertain(format!(
                 "{explanation}. It was attached after the message was stored, so the group may have passed the message \

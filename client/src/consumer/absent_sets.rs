@@ -22,8 +22,8 @@ enum Presence {
 pub(super) struct TopicBrokerSets(Mutex<BTreeMap<String, Presence>>);
 
 impl TopicBrokerSets {
-    /// Reports the sets that have left the route. Call this before the consumer releases the queues of the missing
-    /// sets, so that the consumer does not briefly appear healthy.
+    /// Reports the sets that have left the route. Call this before the consumer releases their queues, so that it does
+    /// not briefly appear healthy.
     pub(super) fn record_route(&self, topic: &str, route: &Route, health: &Arc<Health>) {
         let sets_in_route =
             Vec::from_iter(route.data.broker_datas.iter().map(|set| &set.broker_name));

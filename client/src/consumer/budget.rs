@@ -31,7 +31,8 @@ impl MemoryBudget {
         self.limit.saturating_sub(self.used())
     }
 
-    /// Counts bytes, even if they exceed the limit: the size of a compressed body is known only after unpacking it.
+    /// Counts bytes even if they exceed the limit, because the size of a compressed body is known only after unpacking
+    /// it.
     pub(super) fn charge(self: &Arc<Self>, bytes: usize) -> MemoryCharge {
         self.used.fetch_add(bytes, SeqCst);
         MemoryCharge {
@@ -69,8 +70,7 @@ impl MemoryCharge {
         self.bytes
     }
 
-    /// Wakes the waiting tasks only if usage was at or above the limit before this charge shrank. Below the limit, no
-    /// task waits.
+    /// Wakes the waiting tasks only if the budget was used up, because otherwise no task waits.
     pub(super) fn resize(&mut self, bytes: usize) {
         let before = std::mem::replace(&mut self.bytes, bytes);
         if bytes >= before {

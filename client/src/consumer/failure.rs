@@ -1,20 +1,19 @@
 //! Converts the return value of a handler into an outcome for each message.
 //!
-//! The text of a returned error is attached to each message, as the reason for its retry or dead-lettering. A *decode
-//! error* comes from `Delivery::json`. No retry can cure it, so its message is rejected.
+//! The text of a returned error is attached to each message, as the reason for its retry or dead-lettering. A message
+//! with a *decode error*, which comes from `Delivery::json`, is rejected, because no retry can cure it.
 
 use std::sync::Arc;
 
 use super::outcome::{CONVERTED, OrderedOutcome, Outcome, Outcomes};
 use crate::Delivery;
 
-/// Converts the handler's `output`, and attaches the text of a returned error to each message. Also returns the indexes
-/// of the messages whose decode error made the handler fail.
+/// Also returns the indexes of the messages whose decode error made the handler fail.
 fn convert_and_record_error<O>(messages: &[Delivery], output: impl Into<O>) -> (O, Vec<usize>) {
     // Find out whether the handler has returned a decode error. Downcasting cannot tell, because the handler may have
-    // wrapped the error in any other type. Instead, the message and the error share one `Arc` that holds the reason. If
-    // that `Arc` still has two references, the error has not been dropped, and is assumed to be inside `output`. This
-    // must be checked before `output.into()` drops the error.
+    // wrapped the error in another type. Instead, the message and the error share an `Arc` that holds the reason. If
+    // the `Arc` still has two references, the error is alive, and is assumed to be inside `output`. Check this before
+    // `output.into()` drops the error.
     let decode_error_of = |(index, message): (usize, &Delivery)| {
         let reason = message.failure().take_decode_error()?;
         Some((index, Arc::strong_count(&reason) > 1, reason))
@@ -24,8 +23,7 @@ fn convert_and_record_error<O>(messages: &[Delivery], output: impl Into<O>) -> (
         .enumerate()
         .filter_map(decode_error_of)
         .collect();
-    // `into()` can return only the outcome. So the conversion of an `Err` passes the error's text through the
-    // thread-local `CONVERTED`, which stays `None` if the handler did not return an error.
+    // The conversion of an `Err` leaves the error's text in `CONVERTED`.
     CONVERTED.set(None);
     let outcome = output.into();
     let Some(text) = CONVERTED.take() else {

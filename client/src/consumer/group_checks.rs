@@ -31,7 +31,7 @@ pub(super) async fn watch_absent_sets(membership: Arc<Membership>) {
             && let Ok((cluster, _)) = admin.cluster_info_with_catalogs().await
         {
             for topic in topics {
-                // Refresh the route first, so that a set that has returned is in it by the time its problem is cleared.
+                // Refresh the route first, so that it lists a returned set before that set's problem is cleared.
                 core.refresh_route_after_error(topic.name()).await;
                 topic.broker_sets.reconcile_with(&cluster);
             }

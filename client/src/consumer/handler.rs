@@ -1,4 +1,4 @@
-//! Calls a push consumer's handler, with the hooks before and after it. Enforces the timeout, and catches panics.
+//! Calls a push consumer's handler and its hooks. Enforces the timeout, and catches panics.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;

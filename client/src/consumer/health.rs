@@ -1,5 +1,4 @@
-//! Derives a consumer's state, event stream and log warnings from the health of its parts: its topics, queues and
-//! brokers. Each part reports through a `HealthIndicator`.
+//! Derives a consumer's state, event stream and log warnings from the health of its parts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -38,8 +37,7 @@ struct HealthState {
     /// Working parts through which messages of the subscribed topics arrive.
     delivering: BTreeSet<IndicatorId>,
     failing: BTreeMap<IndicatorId, FailingPart>,
-    /// A commit or acknowledgement is *lost* if the consumer has given up storing it. This is the first such loss that
-    /// `check_commits` has not returned yet.
+    /// The first commit or acknowledgement that the consumer has given up storing, until `check_commits` returns it.
     lost_commit: Option<Error>,
     /// `None` until the application subscribes to events, and after the consumer has stopped.
     events: Option<broadcast::Sender<ConsumerEvent>>,
@@ -55,8 +53,8 @@ struct FailingPart {
 enum ProblemScope {
     /// Only this consumer is affected.
     Member,
-    /// The whole group misses messages. This makes a consumer only `Degraded`. Every member has the problem, so if it
-    /// made them `Failing`, no new member would become ready, and a rolling deployment would be stuck.
+    /// The whole group misses messages. The consumer is then only `Degraded`, because every member has the problem: if
+    /// all were `Failing`, no new member would become ready, and a rolling deployment would be stuck.
     Group,
 }
 
@@ -79,8 +77,7 @@ impl HealthState {
         match self.state {
             Stopping | Stopped => self.state,
             Starting if !self.untried.is_empty() => Starting,
-            // A new, untried part may have replaced a failing one. That is no recovery yet, so stay `Failing` until all
-            // parts are tried, or one of them delivers messages.
+            // An untried part may have replaced a failing one, which is not yet a recovery.
             Failing if !self.untried.is_empty() && self.delivering.is_empty() => Failing,
             _ if self.failing.is_empty() => Ready,
             _ if self.delivering.is_empty() && self.has_member_problem() => Failing,
@@ -159,7 +156,7 @@ impl Health {
         }
     }
 
-    /// Reports a problem that makes the whole group miss messages. It lasts until the returned indicator is dropped.
+    /// The problem lasts until the returned indicator is dropped.
     pub(super) fn report_group_problem(
         self: &Arc<Self>,
         part: ConsumerPart,
@@ -292,8 +289,8 @@ impl HealthIndicator {
         if self.is_healthy() {
             return;
         }
-        // A `Topic` part only stands for looking up the topic's queues, and the retry topic carries no new messages, so
-        // neither counts as delivering.
+        // Looking up a topic's queues does not count as delivering. Neither does the retry topic, which carries no new
+        // messages.
         let delivers = match &self.part {
             ConsumerPart::Topic(_) => false,
             ConsumerPart::Queue(MessageQueue { topic, .. })

@@ -2,16 +2,14 @@
 //! server that sends nothing gets a small probe request each second. If a probe fails, the server counts as
 //! unresponsive.
 //!
-//! Two kinds of loops work together:
-//!
 //! * Each server has one *probe task* (`keep_probing`), which publishes whether the server is unresponsive.
 //! * Each waiting long poll has a *watcher* (`watch`), which follows those results. If the server is unresponsive, the
-//!   watcher abandons the poll in favour of another server. If no other server can take over, it reports the error to
-//!   the health indicator of the queue or broker that is being polled.
+//!   watcher abandons the poll in favour of another server. If there is none, it reports the error to the poll's health
+//!   indicator.
 //!
-//! The watcher also reports good health. On an idle topic, the server holds a poll unanswered for a long time, during
-//! which the indicator would keep showing the failure of an earlier poll. So the watcher sends a probe of its own. If
-//! the server answers the probe and has not refused the poll, it must be holding the poll.
+//! The watcher also reports good health. Otherwise, on an idle topic, the indicator would keep showing an earlier
+//! failure for as long as the server holds the poll. The watcher sends a probe of its own: if the server answers the
+//! probe and has not refused the poll, it must be holding the poll.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -145,8 +143,7 @@ impl LivenessMonitor {
         probe_error.subscribe()
     }
 
-    /// Probes the server at `addr` as long as a long poll waits there, or the server is unresponsive and still in the
-    /// route.
+    /// Probes the server while a long poll waits there, or while it is unresponsive and still in the route.
     async fn keep_probing(self: Arc<Self>, addr: String, topic: String) {
         let received_bytes = || {
             self.core

@@ -61,8 +61,8 @@ impl SubscribedTopic {
         self.name().starts_with(name::RETRY_PREFIX)
     }
 
-    /// Notes which broker sets are in the route, and reports those that have left it. Skips the retry topic, whose
-    /// route includes every broker that knows the group, even one without messages for the group.
+    /// Skips the retry topic, whose route includes every broker that knows the group, even one without messages for the
+    /// group.
     pub(super) fn record_route(&self, route: &Route, health: &Arc<Health>) {
         if !self.is_retry_topic() {
             self.broker_sets.record_route(self.name(), route, health);
@@ -158,7 +158,7 @@ impl Membership {
         let name = subscription.topic.clone();
         let (indicator, broker_sets) = match topics.get(&name) {
             Some(old) => {
-                // Raise the version above the old one, because brokers keep the subscription with the highest version.
+                // Brokers keep the subscription with the highest version.
                 subscription.supersede(&old.subscription);
                 (old.indicator.clone(), old.broker_sets.clone())
             }
@@ -216,8 +216,7 @@ impl Membership {
             .await
         {
             Err(refused @ Error::Refused { .. }) => Err(refused),
-            // The broker has accepted the expression, or is unreachable. In the second case, an invalid expression is
-            // refused at the first pull.
+            // If the broker is unreachable, an invalid expression is refused at the first pull instead.
             _ => Ok(()),
         }
     }

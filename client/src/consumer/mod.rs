@@ -2,15 +2,9 @@
 //! module `running` starts and stops. A consumer works in pull mode (`pulling`) or in receive mode (`receiving`). The
 //! other modules support both.
 //!
-//! Terms of this folder:
+//! Terms of this folder, besides those in `lib.rs`:
 //!
-//! - The *membership* is the state that all tasks of one consumer share.
-//! - A *part* of the consumer's work (a topic, a queue or a broker) reports success or failure through its *indicator*.
-//!   A reported problem lasts until the part succeeds or its indicator is dropped.
-//! - The *budget* limits the bytes of the message bodies that the consumer holds, in all its queues together.
-//! - A consumer is *polled* if the application asks it for messages, instead of giving it a handler.
-//! - A pull or receive request is a long poll: the server may hold it unanswered for the *hold time*.
-//! - A queue's *start offset* is where the group begins in it, such as the queue's end for a new group.
+//! - The *hold time* is how long the server may leave a pull or receive request unanswered.
 //! - A queue is *stalled* if one message keeps it from advancing for too long.
 //!
 //! `tests/layers.rs` enforces which module may import which.
