@@ -1,8 +1,7 @@
 //! Caches the metadata of the records most recently appended to the commit log, so that dispatch need not parse them
 //! again.
 //!
-//! This is only a cache. Older records, and those of the schedule topic (delayed messages), are parsed from the log,
-//! with the same result.
+//! Older records and those of the schedule topic are parsed from the log, with the same result.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -50,9 +49,9 @@ pub(crate) struct PropertiesDigest {
 }
 
 impl PropertiesDigest {
-    /// Extracts the digest from a message's properties, which must be UTF-8. `batch_properties` are the properties of
-    /// the enclosing batch request, which the record stores after `message_properties`. Returns `None` for the schedule
-    /// topic, whose queue entries also need the store time.
+    /// The properties must be UTF-8. `batch_properties` are those of the enclosing batch request, which the record
+    /// stores after `message_properties`. Returns `None` for the schedule topic, whose queue entries also need the
+    /// store time.
     pub(crate) fn of(
         topic: &str,
         message_properties: &[u8],
@@ -136,7 +135,6 @@ impl RecentRecord {
         })
     }
 
-    /// For a record that a slave has received from its master.
     pub(crate) fn of_replicated(record: &RecordRef<'_>) -> Option<Self> {
         let (topic, properties) = (record.topic(), record.properties().as_bytes());
         Some(Self {
@@ -171,7 +169,7 @@ impl RecentRecord {
         self.physical_offset + i64::from(self.size)
     }
 
-    /// Returns what dispatch needs. `bytes` must be the whole record; otherwise returns `None`.
+    /// Returns `None` unless `bytes` is the whole record.
     pub(crate) fn read<'a>(&self, bytes: &'a [u8]) -> Option<DispatchRecord<'a>> {
         if bytes.len() != self.size() {
             return None;
@@ -242,7 +240,7 @@ impl RecentRecords {
     }
 }
 
-/// One reader's position in [`RecentRecords`]. It copies records in batches, to take the lock seldom.
+/// One reader's position in [`RecentRecords`]. It copies records in batches, so that it rarely takes the lock.
 #[derive(Debug, Default)]
 pub(crate) struct RecentCursor {
     batch: Vec<RecentRecord>,
@@ -265,8 +263,8 @@ impl RecentCursor {
         }
     }
 
-    /// The records whose bytes the caller should prefetch into the CPU cache. Meant to be called after each lookup: one
-    /// call in `PREFETCH_BATCH` returns that many upcoming records, and the others return none.
+    /// The records whose bytes the caller should prefetch into the CPU cache. Call it after each lookup. Every
+    /// `PREFETCH_BATCH`th call returns that many upcoming records, and the other calls return none.
     pub(crate) fn records_to_prefetch(&self) -> impl Iterator<Item = &RecentRecord> {
         let count = if self.next % PREFETCH_BATCH == 1 {
             PREFETCH_BATCH

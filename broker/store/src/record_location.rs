@@ -1,5 +1,5 @@
-//! The offset and length of a record in the commit log. When a scan of the log hits damaged bytes, it cannot tell where
-//! the next record starts. It then uses the locations stored in the consume queues.
+//! The offset and length of a record in the commit log. A scan uses the locations in the consume queues to find the
+//! next record after damaged bytes.
 
 use crate::offset::PhysicalOffset;
 

@@ -17,9 +17,9 @@ use crate::offset::QueueOffset;
 
 /// Maximum number of queue entries that one pull reads, unless it requests more messages than that.
 pub(super) const MAX_SCANNED: usize = 800;
-/// A pull that already has `TYPICAL_PULL_COUNT` messages stops once it has read from more than this many separate
-/// pieces of the log (`Span`). The queues' records are interleaved in the log. This limit makes the consumers of
-/// different queues advance through the log at a similar pace, so that they can share cached blocks.
+/// A pull that already has `TYPICAL_PULL_COUNT` messages stops once it has read from more than this many spans of the
+/// log. The queues' records are interleaved, so this limit keeps the consumers of different queues close together in
+/// the log, where they can share cached blocks.
 const MAX_SPANS: usize = 16;
 /// The number of messages that RocketMQ's clients request by default.
 const TYPICAL_PULL_COUNT: usize = 32;
@@ -89,7 +89,7 @@ pub trait MessageFilter {
         true
     }
 
-    /// Whether every message passes. Then no more entries are read than messages are wanted.
+    /// Whether every message passes, so that a pull need not read extra entries.
     fn matches_all(&self) -> bool {
         false
     }
@@ -173,8 +173,8 @@ impl Reader {
             return tiers.get(request, filter, blocking, out);
         }
         let Some(queue) = queue else {
-            // The local queue was missing or empty when this call began, and has received its first message since.
-            // Answer as if that message had not arrived yet.
+            // The queue was missing or empty when this call began. Its first message has arrived since, but answer as
+            // if it had not.
             return Ok(self.empty_result(request, range, GetStatus::OffsetOverflowOne, offset));
         };
         let entries_to_read = match filter.matches_all() {
@@ -236,8 +236,8 @@ impl Reader {
         })
     }
 
-    /// The result if no entry was read. `next` is the corrected offset for the consumer. By default a slave leaves the
-    /// offset unchanged, because the slave may lag behind, and the offset may be valid on the master.
+    /// The result if no entry was read. `next` is the consumer's corrected offset, which is ignored with
+    /// `keep_wrong_offsets`.
     fn empty_result(
         &self,
         request: &GetRequest<'_>,
@@ -263,7 +263,6 @@ impl Reader {
     }
 }
 
-/// The state of one pull while it goes through the queue's entries.
 struct Scan<'a> {
     reader: &'a Reader,
     tiers: TieredQueue<'a>,
@@ -347,17 +346,16 @@ impl Scan<'_> {
             return Ok(Outcome::Stop);
         }
         if !self.passes_filter(entry, filter)? {
-            // The filter has rejected the entry, but its tags code may be damaged. If the next entry is all zeros, the
-            // disk may have lost a block, and that block may begin inside this entry. In that case return `NoRecord`,
-            // so that the entry is checked against the log before its message is skipped.
+            // The rejected entry may have a damaged tags code: if the next entry is all zeros, the disk may have lost a
+            // block that begins inside this one. Then check the entry against the log before skipping its message.
             return Ok(match entries(rest).next() {
                 Some(next) if !next.is_written() => Outcome::NoRecord,
                 _ => Outcome::Done,
             });
         }
         let record = match self.read_record(entry, rest) {
-            // The record needs a blocking read, but the pull has enough messages, so return those. `WouldBlock` would
-            // make the caller read them all again on another thread.
+            // The pull has enough messages, so return them. `WouldBlock` would make the caller read them all again on
+            // another thread.
             Err(ReadError::WouldBlock) if self.count >= TYPICAL_PULL_COUNT => {
                 return Ok(Outcome::Stop);
             }
@@ -377,9 +375,8 @@ impl Scan<'_> {
 
     /// Handles an entry that has not led to its record. The possible causes are checked in this order:
     ///
-    /// 1. The entry itself is damaged. `checked_entry` corrects it, waiting for the disk, and the entry is processed
-    ///    again. This is ruled out if the record is known to be absent: the entry is filler, has expired, or points
-    ///    into a known damaged range.
+    /// 1. The entry is damaged. `checked_entry` corrects it, and it is processed again. This step is skipped if the
+    ///    record is known to be absent.
     /// 2. The message is now only in the archive. The scan stops, and a pull that starts at this offset reads it from
     ///    there.
     /// 3. There is no message, so the entry is skipped.
@@ -414,8 +411,8 @@ impl Scan<'_> {
         Ok(Outcome::Done)
     }
 
-    /// Whether the archive has the message of this entry, whose record the log lacks. Such entries exist because
-    /// retention deletes a log file before it raises the minimum offsets of the queues.
+    /// Whether the archive has this entry's message. An entry can outlive its record, because retention deletes a log
+    /// file before it raises the queues' minimum offsets.
     fn update_needs_archive(&mut self, index: usize) -> bool {
         self.needs_archive = self
             .tiers
@@ -443,8 +440,7 @@ impl Scan<'_> {
         record
     }
 
-    /// The answer's limits as `(bytes, messages)`. They depend on whether this message is recent enough to be in
-    /// memory.
+    /// The result's limits as `(bytes, messages)`.
     fn limits_for(&self, entry: &QueueEntry) -> (usize, usize) {
         let limits = &self.limits;
         match self.log_max - entry.physical_offset <= limits.memory_window {
@@ -458,7 +454,6 @@ impl Scan<'_> {
         bytes.min(self.max_bytes).saturating_sub(self.bytes)
     }
 
-    /// Whether the entry's message would make the answer too large. The first message is always accepted.
     fn would_exceed_limit(&self, entry: &QueueEntry) -> bool {
         let (_, count) = self.limits_for(entry);
         let is_scattered = self.count >= TYPICAL_PULL_COUNT && self.span_count > MAX_SPANS;

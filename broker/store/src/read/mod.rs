@@ -1,8 +1,7 @@
 //! Reads messages by queue offset, by offset in the log, by key, and by time (`DefaultMessageStore` of RocketMQ 4.9.8).
 //!
 //! A method with a `Blocking` argument waits for the disk only with `Blocking::Allowed`. Otherwise
-//! [`ReadError::WouldBlock`] asks the caller to repeat the call where waiting is allowed. Not here: long polls,
-//! permissions and statistics, which belong to the broker.
+//! [`ReadError::WouldBlock`] asks the caller to repeat the call where waiting is allowed.
 
 pub(crate) mod archived;
 mod blocks;
@@ -107,7 +106,6 @@ impl Reader {
         *self.limits.write() = Limits::of(config);
     }
 
-    /// Called regularly: frees memory that was not used for some time.
     pub(crate) fn release_idle_memory(&self) {
         if self.blocks.clear_if_idle() {
             self.pool.clear();
@@ -146,8 +144,7 @@ impl Reader {
         let Some(queue) = self.queues.get(topic, queue_id) else {
             return false;
         };
-        // Check the offset before reading the entry: most consumers are near the end, and should not pay for an extra
-        // read.
+        // Check the offset first, because most consumers are near the end and should not pay for reading the entry.
         (queue.min_offset()..queue.max_offset() - FAR_BEHIND_MESSAGES).contains(&offset.get())
             && queue
                 .read(offset.get(), 1, &mut entry, Blocking::Refused)

@@ -47,7 +47,6 @@ pub(super) struct BufferPool {
     free: Mutex<Vec<MmapMut>>,
 }
 
-/// Returns to its pool when it is dropped.
 struct PooledBuffer {
     buffer: Buffer,
     filled_len: usize,
@@ -73,8 +72,8 @@ impl Drop for PooledBuffer {
 }
 
 impl BufferPool {
-    /// Calls `fill` with a buffer of `len` bytes, and returns the part that it has filled. `fill` returns that part's
-    /// length.
+    /// Calls `fill` with a buffer of `len` bytes, and returns the filled part. `fill` returns how many bytes it has
+    /// written.
     pub(super) fn fill_buffer<E>(
         self: &Arc<Self>,
         len: usize,

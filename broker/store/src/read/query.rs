@@ -1,5 +1,4 @@
-//! Finds messages by key (`IndexFile` of RocketMQ 4.9.8): the index returns the offsets of records with the key's hash,
-//! and the log contains the records.
+//! Finds messages by key (`IndexFile` of RocketMQ 4.9.8).
 
 use std::ops::RangeInclusive;
 
@@ -77,8 +76,8 @@ impl Reader {
                 .record_at(*log_offset, Blocking::Allowed)
                 .map_err(ReadError::into_store_error)?
             else {
-                // No valid record is at this offset. Report it, so that the log is checked for damage there. Do not
-                // wait for a repair, since the index entry may be what is wrong.
+                // Report the offset, so that the log is checked for damage there. Do not wait for a repair, because the
+                // fault may be in the index entry.
                 let _ = self.report_missing_record(*log_offset);
                 continue;
             };

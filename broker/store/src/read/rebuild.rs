@@ -37,8 +37,8 @@ const ENTRIES_PER_READ: usize = 256;
 /// The log is scanned in steps of this many bytes, until the scan has passed the requested queue offsets.
 const SCAN_STEP_BYTES: i64 = 16 << 20;
 
-/// Whether `record` is the message at this offset of the queue. A light queue accepts any record. This runs for every
-/// served message, so it parses only topic, queue id and queue offset.
+/// Whether `record` is the message at this offset of the queue. This runs for every served message, so it parses only
+/// topic, queue id and queue offset.
 #[inline]
 pub(super) fn is_record_of(queue: &ConsumeQueue, offset: i64, record: &[u8]) -> bool {
     let stated_offset = record.get(QUEUE_OFFSET_AT..).and_then(<[u8]>::first_chunk);
@@ -84,15 +84,14 @@ pub(crate) fn entry_matches_record(
             record.accepts_tags_code(unit.tags_code)
                 && unit.store_timestamp == record.store_timestamp
         }
-        // The entry points to an extension unit that is missing, perhaps because extensions were switched off. An
-        // ordinary message then just passes every filter, so accept the entry. A delayed message would lose its due
-        // time and seem due, so reject it.
+        // The entry's extension unit is missing, perhaps because extensions were switched off. That is harmless for an
+        // ordinary message, which then passes every filter. A delayed message would lose its due time and seem due, so
+        // its entry is rejected.
         None if is_address(entry.tags_code) => record.topic != SCHEDULE_TOPIC,
         None => record.accepts_tags_code(entry.tags_code),
     })
 }
 
-/// An entry that agrees with its record.
 struct Anchor {
     offset: i64,
     physical: i64,
@@ -166,8 +165,8 @@ impl Reader {
         self.rebuild(queue, offset)
     }
 
-    /// The record at an offset of a queue. `found` is what the caller has read at the entry's log offset; if that is
-    /// not the right record, the entry is corrected and the record is read again. `None` if the record is lost.
+    /// The record at an offset of a queue; `None` if it is lost. `found` is what the caller has read at the entry's log
+    /// offset. If `found` is not the right record, the entry is corrected and the record is read again.
     ///
     /// # Errors
     /// As [`Reader::checked_entry`], and while a damaged record waits for its repair.
@@ -199,7 +198,7 @@ impl Reader {
         })
     }
 
-    /// Whether an entry rightly leads to no record: it is a filler, points into a known damaged range, or has expired.
+    /// Whether an entry is expected to lead to no record.
     pub(super) fn is_known_absent(
         &self,
         queue: &ConsumeQueue,
@@ -232,8 +231,8 @@ impl Reader {
         Ok(head.is_ok_and(|head| claimed_len(&head.bytes, at) == Some(entry.size as usize)))
     }
 
-    /// The intact record that an entry points to. A read error gives `None`. The rebuild that follows scans the log,
-    /// and lists the unreadable range as damaged.
+    /// The intact record that an entry points to. A read error gives `None`, because the rebuild that follows lists the
+    /// unreadable range as damaged.
     fn intact_record_of(&self, entry: &QueueEntry) -> Option<Bytes> {
         entry.physical_end()?;
         self.record_at(entry.physical_offset, Blocking::Allowed)
@@ -304,17 +303,15 @@ impl Reader {
                 self.is_known_absent(queue, entry_offset, entry)
                     || self.anchor(queue, entry_offset, entry).is_some()
             };
-            // Prefer the entry that the scan has found. Failing that, keep the stored entry if it is acceptable, or
-            // else write a filler. But write no filler while a repair is pending: it would hide a record that the
-            // repair brings back.
+            // Write no filler while a repair is pending, because it would hide a record that the repair brings back.
             let resolved = found
                 .or_else(|| is_stored_acceptable().then_some(*entry))
                 .or(pending_repair.is_none().then_some(QueueEntry::FILLER));
             *entry = resolved.unwrap_or(*entry);
             if entry_offset == offset {
                 result = match (resolved, pending_repair) {
-                    // The requested entry's record may lie in a damaged range that awaits repair. `report` returns an
-                    // error if the reader has to wait for the repair.
+                    // The requested record may lie in the damaged range. `report` returns an error if the reader has to
+                    // wait for the repair.
                     (None, Some(at)) => self.damage.report(at).map(|()| QueueEntry::FILLER),
                     _ => Ok(*entry),
                 };
@@ -337,7 +334,6 @@ impl Reader {
         )
     }
 
-    /// The entry as an anchor, if it leads to its intact record and needs no correction.
     fn anchor(&self, queue: &ConsumeQueue, offset: i64, entry: &QueueEntry) -> Option<Anchor> {
         let (physical, record) = (entry.physical_offset, self.intact_record_of(entry)?);
         let corrected = self
@@ -346,7 +342,7 @@ impl Reader {
         (corrected == *entry).then_some(Anchor { offset, physical })
     }
 
-    /// The last valid entry among these offsets. If none is valid, the start of the log stands in for it.
+    /// The last valid entry among these offsets. If there is none, the anchor is the start of the log.
     fn last_anchor(&self, queue: &ConsumeQueue, offsets: Range<i64>) -> Result<Anchor, StoreError> {
         for last in offsets.clone().rev().step_by(ENTRIES_PER_READ) {
             let block = offsets.start.max(last + 1 - ENTRIES_PER_READ as i64)..last + 1;
@@ -364,8 +360,8 @@ impl Reader {
         })
     }
 
-    /// The first valid entry among these offsets, which must lie in one file. If none is valid, the end of the queue's
-    /// last record stands in for it.
+    /// The first valid entry among these offsets, which must lie in one file. If there is none, the anchor is the end
+    /// of the queue's last record.
     fn first_anchor(
         &self,
         queue: &ConsumeQueue,
@@ -379,8 +375,7 @@ impl Reader {
         }))
     }
 
-    /// Scans a range of the log. Returns for each of these queue offsets the entry of its record, if the record was
-    /// found.
+    /// Scans a range of the log, and returns an entry for each of these queue offsets whose record it finds.
     fn find_entries(
         &self,
         queue: &ConsumeQueue,

@@ -1,8 +1,5 @@
 //! Reads a record of the commit log. Checks that a record with the expected offset starts there, because entries of
 //! consume queues and of the key index may be wrong.
-//!
-//! `record_of_entry` serves readers of a queue. It is given the record's length and the records that follow, so it can
-//! read ahead. `record_at` needs only a log offset, and takes the length from the record.
 
 use bytes::Bytes;
 use minimq_protocol::message::{
@@ -23,8 +20,8 @@ use crate::prefetch::prefetch;
 /// Bytes to read where the length of a record is unknown: few records are longer.
 const TYPICAL_RECORD_LEN: usize = 4096;
 
-/// A run of adjacent records of at least this many bytes is read directly, not as part of a cached block. At this size,
-/// an extra system call costs no more than copying the bytes.
+/// A run of adjacent records of at least this many bytes bypasses the block cache. At this size, an extra system call
+/// costs no more than copying the bytes.
 const MIN_DIRECT_READ_LEN: usize = 16 * 1024;
 
 /// The offset of a record in the log, and its length.
@@ -41,8 +38,7 @@ fn run_len((at, mut run): RecordExtent, following: impl Iterator<Item = RecordEx
     run
 }
 
-/// The record length stated in `head`, the first bytes of a record. `None` unless `head` is a valid header that states
-/// the log offset `at`.
+/// The record length stated in `head`. `None` unless `head` begins with a valid header that states the log offset `at`.
 pub(super) fn claimed_len(head: &[u8], at: i64) -> Option<usize> {
     let i32_at = |from: usize| {
         head.get(from..)?
@@ -152,8 +148,8 @@ impl Reader {
     ) -> Result<Option<Bytes>, ReadError> {
         let hot = self.log.is_hot(PhysicalOffset(at));
         let needs_checksum = match self.damage.state_at(PhysicalOffset(at)) {
-            // Verify the checksum where it is cheap compared with the other work: if the record comes from a file, or
-            // if the store is replicated (`readers_wait_for_repair` is set only then).
+            // Verify the checksum only where that is cheap compared with the other work: if the record comes from a
+            // file, or if the store is replicated (only then is `readers_wait_for_repair` set).
             None => !hot || self.damage.readers_wait_for_repair(),
             // The record awaits repair. Read and verify it anyway: a read error may have been transient, or the page
             // cache may still have intact bytes.

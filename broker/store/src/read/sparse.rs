@@ -1,6 +1,6 @@
-//! Reads one topic's scattered records from the commit log, for upload to the archive. Ordinary reads load whole blocks
-//! of the log into a cache. Here that would mostly load bytes that nobody needs and evict the blocks that consumers
-//! use, so only the records and small gaps between them are read.
+//! Reads one topic's scattered records from the commit log, for upload to the archive. Caching whole blocks, as
+//! ordinary reads do, would mostly load unneeded bytes and evict the blocks that consumers use. So only the records and
+//! small gaps between them are read.
 
 use bytes::Bytes;
 
@@ -27,8 +27,7 @@ impl Reader {
         for (index, &(log_offset, len)) in extents.iter().enumerate() {
             let log_offset = log_offset.get();
             if log_offset >= 0 && len <= BUFFER_LEN && !span.contains(log_offset, len) {
-                // An error is ignored, because it may concern only a later record: the span is then empty, and this
-                // record is read alone below.
+                // Ignore an error, because it may concern only a later record. This record is then read alone below.
                 let batch = self.span_at(
                     log_offset,
                     batch_read_len(log_offset, &extents[index..]),
@@ -48,8 +47,8 @@ impl Reader {
     }
 }
 
-/// How many bytes to read from `start` on. The read covers the first records of `extents`, as long as they are close
-/// together and fit into one buffer.
+/// The length of a read from `start` that covers the first records of `extents`, as long as they are close together and
+/// fit into one buffer.
 fn batch_read_len(start: i64, extents: &[(PhysicalOffset, usize)]) -> usize {
     let mut total = 0;
     for &(log_offset, len) in extents {

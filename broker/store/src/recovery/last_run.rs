@@ -30,8 +30,8 @@ pub(crate) struct LastRun {
 }
 
 impl LastRun {
-    /// Whether records that readers have seen may be gone. This includes a store that was restored from a backup, whose
-    /// stop is read as `Crash`.
+    /// Whether records that readers have seen may be gone. This is also true of a store restored from a backup, whose
+    /// stop counts as `Crash`.
     pub(crate) fn may_have_lost_end(self) -> bool {
         match self.stop {
             StopKind::Clean | StopKind::Kill => false,
@@ -60,7 +60,7 @@ impl LastRun {
         };
         let (flush, boot) = line.lines().next()?.split_once('\t')?;
         let stop = match boot {
-            // The last run had no boot id, which only Linux provides. So the kind of crash is unknown.
+            // Only Linux provides a boot id.
             "" => StopKind::Crash,
             _ if boot == current_boot => StopKind::Kill,
             _ => StopKind::PowerCut,
@@ -72,7 +72,6 @@ impl LastRun {
     }
 }
 
-/// Creates the file `abort` for this run.
 pub(crate) fn mark_running(disk: &dyn Disk, config: &StoreConfig) -> Result<(), StoreError> {
     let root = &config.store_path_root_dir;
     let path = root.join(ABORT_FILE);

@@ -1,14 +1,13 @@
 //! Recovery: decides at startup which parts of the commit log are valid, and where the log is truncated (`CommitLog` of
 //! RocketMQ 4.9.8).
 //!
-//! The log is the only source of truth. The consume queues and the key index are *derived* from it, and are corrected
-//! to match (`Derived`).
+//! The log is the only source of truth. The consume queues and the key index are corrected to match it (`Derived`).
 //!
 //! # Where the scan starts
 //!
-//! The checkpoint file states an offset up to which log and queues are on disk. Normally the scan starts 64 MiB before
-//! that offset. It starts later if those 64 MiB reach back beyond the last three log files. If the checkpoint was not
-//! written by mini-MQ, or if damage is known, the scan reads at least those three files.
+//! The checkpoint states an offset up to which log and queues are on disk. Normally the scan starts 64 MiB before that
+//! offset, or later if that would reach back beyond the last three log files. If the checkpoint was not written by
+//! mini-MQ, or if damage is known, the scan reads at least those three files.
 //!
 //! # The durable offset
 //!
@@ -23,8 +22,7 @@
 //! # What the scan finds
 //!
 //! * An intact record whose header states its actual offset: it is kept.
-//! * A *torn tail*, an incomplete write that the crash explains (see `tail`): the log ends here, and later records are
-//!   moved to the folder `cut/`.
+//! * A *torn tail* (see `tail`): the log ends here, and later records are moved to the folder `cut/`.
 //! * Other damage, followed by an intact record: a *hole*. It is reported and never served. The scan continues at the
 //!   end that the damaged record's header states. If that end is doubtful, it searches for the next intact record.
 //! * Other damage with nothing after it: the log ends here. If the log is known to have been longer, the missing part
@@ -83,10 +81,10 @@ impl RecoveryProgress {
     }
 }
 
-/// Data that is derived from the log, namely consume queues and index, as seen by recovery. Recovery corrects it to
-/// agree with the log, in this order:
+/// The consume queues and the index, as recovery sees them. Recovery corrects them to agree with the log, in this
+/// order:
 ///
-/// 1. `load` reads it from disk.
+/// 1. `load` reads the data from disk.
 /// 2. `needed_from` returns the log offset of the first record that the data lacks. `rewind` sets aside the entries
 ///    from that offset on, or from an earlier one after a crash.
 /// 3. The log is scanned. `see` observes each intact record, and `accept` adds those from the rewound offset on, unless
@@ -156,8 +154,8 @@ pub trait Derived {
     /// When it cannot be written.
     fn accept(&mut self, record: &DispatchRecord<'_>) -> Result<(), StoreError>;
 
-    /// Undoes the topic deletions whose journal records are lost, because they lay after `end`, the log's recovered
-    /// end. Returns whether there were any. All records must then be passed to [`Derived::accept`] again.
+    /// Undoes the topic deletions whose journal records lay after the log's recovered `end`, and so are lost. Returns
+    /// whether there were any. If so, all records must be passed to [`Derived::accept`] again.
     ///
     /// # Errors
     /// When the queues of these topics cannot be removed.
