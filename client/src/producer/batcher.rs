@@ -1,6 +1,6 @@
-//! Automatic batching for `Producer::send_batched`. Each message is encoded directly into the open batch of its topic,
-//! and its *sender*, the calling task, waits for the result of the whole batch. Messages that wait for flush and
-//! replication (`waits_for_store`) are batched separately from those that do not.
+//! Automatic batching for `Producer::send_batched`. Each message is encoded directly into the open batch of its topic.
+//! Its *sender*, the calling task, waits for the result of the whole batch. Messages that wait for flush and
+//! replication (`waits_for_store`) are batched separately from the others.
 //!
 //! A message takes this path:
 //!
@@ -9,8 +9,8 @@
 //! 2. `Batcher::put` appends the message to the open batch, and returns a `BatchSlot` on which the sender waits.
 //! 3. The batch is closed, usually by `put` at the size or count limit, or by `send_due_batches` after
 //!    `Batching::linger`. The type `FullBatch` holds any closed batch, full or not.
-//! 4. `dispatch` spawns `send_closed_batch`. That task takes one of the producer's `max_in_flight` permits, returns the
-//!    `capacity` permits, and sends the batch.
+//! 4. `dispatch` spawns `send_closed_batch`, which takes an in-flight permit, returns the `capacity` permits, and sends
+//!    the batch.
 //! 5. `ResultReporter` wakes the senders, and each takes its own receipt from the batch's result.
 
 use std::future::poll_fn;
@@ -45,7 +45,6 @@ use crate::clock::now_ms;
 use crate::error::{Error, Result};
 use crate::message::Message;
 
-/// A message's position in its batch, through which the sender gets its receipt.
 struct BatchSlot {
     outcome: Arc<BatchOutcome>,
     index: usize,
@@ -86,7 +85,7 @@ pub(super) struct BatchedSend<'p> {
 enum State<'p> {
     New(Message),
     Waiting(BatchSlot),
-    /// A boxed future that either sends the message on its own, or first waits for room.
+    /// Either sends the message outside any batch, or waits for room and then joins a batch.
     Boxed(BoxFuture<'p, Result<SendReceipt>>),
     Done,
 }
@@ -147,7 +146,6 @@ impl Future for BatchedSend<'_> {
                     self.state = State::Done;
                     return Poll::Ready(result);
                 }
-                // The future was polled after its end.
                 State::Done => return Poll::Pending,
             }
             if let State::New(message) = std::mem::replace(&mut self.state, State::Done) {
@@ -200,8 +198,7 @@ impl Batcher {
         slot.inspect_err(|_| self.capacity.add_permits(1))
     }
 
-    /// Appends a valid message to its open batch. If that closes any batches, sends them after releasing the lock on
-    /// `open`.
+    /// If the message closes any batches, sends them after releasing the lock on `open`.
     fn validate_and_append(
         &self,
         shared: &Arc<ProducerState>,
@@ -359,7 +356,7 @@ impl Batch {
         len: usize,
         max_bytes: usize,
     ) -> Result<BatchSlot> {
-        // A batch of one is sent as an ordinary request, from `only_message`. So a message that fills the batch by
+        // A batch of one is sent as an ordinary request from `only_message`, so a message that fills the batch by
         // itself needs no record.
         if len < max_bytes {
             let record = BatchRecord {

@@ -1,4 +1,4 @@
-//! `Batching`: the size, count and linger limits of a producer's automatic batching.
+//! The size, count and linger limits of a producer's automatic batching.
 
 use std::time::Duration;
 
@@ -32,7 +32,7 @@ impl Default for Batching {
 }
 
 impl Batching {
-    /// The deadline of a batched send that starts now. The linger time is added to its `timeout`.
+    /// The deadline of a batched send that starts now.
     pub(super) fn deadline(&self, timeout: Duration) -> Instant {
         Instant::now() + timeout + self.linger.min(FOREVER)
     }

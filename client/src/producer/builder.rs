@@ -127,8 +127,8 @@ impl ProducerBuilder {
 
     /// Timeout of one attempt.
     ///
-    /// By default, an attempt may take all the remaining time, unless the send could try another broker and has not
-    /// timed out before. Then the attempt gets a third of [`timeout`](Self::timeout), and at most 30 s.
+    /// By default, an attempt gets a third of [`timeout`](Self::timeout), at most 30 s, if the send could try another
+    /// broker and has not timed out before. Otherwise it may take all the remaining time.
     ///
     /// A broker may store the message even after the attempt has timed out. Pass `Duration::MAX` to never give up
     /// early.
@@ -280,8 +280,8 @@ impl ProducerBuilder {
         let mut keyed_batching = self.settings.batching.unwrap_or_default();
         keyed_batching.max_bytes = keyed_batching.max_bytes.min(self.settings.max_message_size);
         let (features, kind) = (self.core.settings.features, self.settings.compression);
-        // A missing codec is an error only if the application asked for compression. A threshold of `usize::MAX` turns
-        // compression off.
+        // A missing codec is an error only if the application has asked for compression. A threshold of `usize::MAX`
+        // turns compression off.
         match features.require(kind.feature(), "compression") {
             Err(_) if !self.wants_compression => self.settings.compression_threshold = usize::MAX,
             Err(missing) if self.settings.compression_threshold != usize::MAX => {

@@ -14,7 +14,7 @@ use tokio_util::sync::DropGuard;
 
 use crate::route::Route;
 
-/// The brokers that sends avoid after a timeout. `hung_brokers.rs` adds them.
+/// The brokers that sends avoid after a timeout.
 #[derive(Default)]
 pub(super) struct HungBrokers {
     /// By broker name: the guard of the task that checks whether the broker answers again.
@@ -23,7 +23,7 @@ pub(super) struct HungBrokers {
 }
 
 impl HungBrokers {
-    /// Grows whenever a broker is added or removed, so that callers can detect that their cached choices are stale.
+    /// Grows whenever a broker is added or removed, so that callers can detect stale caches.
     pub(super) fn version(&self) -> u64 {
         self.version.load(Ordering::Acquire)
     }
@@ -51,8 +51,7 @@ impl HungBrokers {
     }
 }
 
-/// By topic: whether it deduplicates, that is, has a `dedup.window`. Brokers are queried only when a send needs the
-/// answer.
+/// By topic: whether it has a `dedup.window`. Brokers are queried only when a send needs the answer.
 #[derive(Default)]
 pub(super) struct DedupTopics(
     pub(super) DashMap<String, Arc<tokio::sync::Mutex<CachedDedupWindow>>>,

@@ -11,7 +11,6 @@ impl<H: SendHook> SendHook for PanicSafeHook<H> {
         catch_panic("SendHook::properties", || self.0.properties(message)).unwrap_or_default()
     }
 
-    /// A panic counts as a veto of the send.
     fn before(&self, sending: &Sending<'_>) -> Result<(), String> {
         catch_panic("SendHook::before", || self.0.before(sending))
             .map_err(|panic| format!("it panicked: {panic}"))?

@@ -25,11 +25,9 @@ const MAX_LOOKUP_TIME: Duration = Duration::from_secs(1);
 /// How long a set that has left the route remains the home of an id. The proxy uses the same time.
 const HOME_GRACE_PERIOD: Duration = Duration::from_secs(600);
 
-/// Whether the broker may have stored the message, although the attempt has failed.
 pub(super) fn may_have_stored(error: &Error) -> bool {
     match (error.refusal_kind(), error.code()) {
-        // A mini-MQ broker has named the cause of its refusal. Only `StoreFailed` can occur after the message was
-        // written.
+        // Of the refusal kinds, only `StoreFailed` can occur after the message was written.
         (Some(kind), _) => kind == RefusalKind::StoreFailed,
         // `SYSTEM_ERROR` may come from a broker that forwarded the send to its master. `SYSTEM_BUSY` is also used for a
         // message that was stored without confirmed flush or replication.
@@ -65,8 +63,8 @@ impl ProducerState {
                 cached.has_window = Some(has_window);
                 cached.valid_until = Some(Instant::now() + CACHE_TTL);
             } else {
-                // The lookup has failed. Sends that are waiting for this lock started before now, so they will find the
-                // entry valid and not repeat the lookup. Later sends try again.
+                // The sends that are waiting for this lock started before now, so they will find the entry valid and
+                // not repeat the failed lookup. Later sends try again.
                 cached.valid_until = Some(Instant::now());
             }
         }
@@ -98,8 +96,7 @@ impl ProducerState {
         None
     }
 
-    /// Whether sends to the topic may go to more than one set. That is also assumed if the route is unknown, or has
-    /// recently lost a master.
+    /// Also true if the route is unknown, or has recently lost a master.
     pub(super) fn may_reach_several_sets(&self, topic: &str) -> bool {
         let routes = &self.core.routes;
         routes
@@ -108,8 +105,7 @@ impl ProducerState {
             || !routes.lost_masters(topic).is_empty()
     }
 
-    /// Whether a message may have to go to the home set of its `DEDUP_ID`, and so cannot take the next queue or join a
-    /// batch.
+    /// A message that may have to go to the home set of its `DEDUP_ID` cannot take the next queue or join a batch.
     pub(super) fn may_need_dedup_routing(&self, message: &Message) -> bool {
         message.get_dedup_id().is_some()
             && self.may_reach_several_sets(&self.core.add_namespace(&message.topic))

@@ -16,7 +16,7 @@ pub(super) struct Destinations {
     pub(super) queues: Vec<Destination>,
     /// The topic's round-robin counter.
     pub(super) counter: Arc<AtomicUsize>,
-    /// The producer's count of changes to routes and hung brokers when this cache was built.
+    /// The producer's `destinations_version` when this cache was built.
     pub(super) version: u64,
     /// The timeout of a send's first attempt.
     pub(super) attempt_timeout: Duration,

@@ -1,8 +1,6 @@
 //! The fast path of a send: one message in one attempt, encoded directly into the connection's buffer almost without
 //! allocations. All other cases take the slow path in `send`: hooks, compression, a missing route or connection, and
 //! a failed attempt.
-//!
-//! A topic's `Destinations` cache the connection and the request header for each of its queues.
 
 use std::cell::RefCell;
 use std::ops::ControlFlow;
@@ -104,7 +102,6 @@ impl ProducerState {
         Some(new)
     }
 
-    /// Whether the message can do without the features that only the slow path has.
     fn may_take_fast_path(&self, message: &Message) -> bool {
         self.hooks.is_empty()
             && self.queue_selector.is_round_robin()
@@ -117,16 +114,16 @@ impl ProducerState {
     }
 }
 
-/// The future of one send, which does nothing until it is polled. It is written by hand so that it is `Unpin`: callers
-/// can poll it by reference, for example in `tokio::select!`, without boxing it.
+/// The future of one send, which does nothing until it is polled. It is written by hand to be `Unpin`, so that callers
+/// can poll it by reference without boxing it.
 pub(super) struct FastSend<'p> {
     shared: &'p ProducerState,
     state: State<'p>,
 }
 
 enum State<'p> {
-    /// The message is not sent yet. If it had to wait for one of the `max_in_flight` permits, the `Option` holds the
-    /// start of that wait, and the permit.
+    /// The message is not sent yet. If it had to wait for an in-flight permit, the `Option` holds the start of that
+    /// wait and the permit.
     New(Message, Option<(Instant, SemaphorePermit<'p>)>),
     Sent(Attempt<'p>),
     Slow(BoxFuture<'p, Result<SendReceipt>>),
@@ -348,7 +345,6 @@ impl Future for FastSend<'_> {
                     self.state = State::Done;
                     return Poll::Ready(result);
                 }
-                // The future was polled after its end.
                 State::Done => return Poll::Pending,
             };
             match (std::mem::replace(&mut self.state, State::Done), answer) {

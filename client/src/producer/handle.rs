@@ -23,9 +23,8 @@ use crate::error::{Error, Result};
 use crate::message::Message;
 use crate::stats::ProducerFigures;
 
-/// Sends messages. Cheap to clone. When the last clone is dropped, the producer leaves its *producer group*, the name
-/// under which brokers know it. A send waits while too many others are in flight, or while a broker's quota is
-/// exceeded. It fails after the timeout set in the builder.
+/// Sends messages. Cheap to clone. When the last clone is dropped, the producer leaves its group. A send waits while
+/// too many others are in flight, or while a broker's quota is exceeded. It fails after the timeout set in the builder.
 ///
 /// A message may be stored even if its send has failed, unless [`Error::never_sent`] is true. If the producer repeats
 /// an attempt, the message may be stored twice, with the same unique id. A topic with the attribute `dedup.window`
@@ -151,9 +150,9 @@ impl Producer {
             .await
     }
 
-    /// Sends a message in a message group, whose messages keep their order. Ordered consumers in receive mode get one
-    /// message of each message group at a time, and a failing message holds up only its own group. The queue is chosen
-    /// as by [`send_keyed`](Self::send_keyed), with `group` as the key. The producer group plays no part.
+    /// Sends a message in a message group. Ordered consumers in receive mode get one message of each message group at a
+    /// time, and a failing message holds up only its own group. The queue is chosen as by
+    /// [`send_keyed`](Self::send_keyed), with `group` as the key. `group` is unrelated to the producer group.
     pub async fn send_in_group(&self, group: &str, message: Message) -> Result<SendReceipt> {
         let name = minimq_protocol::properties::name::SHARDING_KEY;
         self.send_keyed(group, message.property(name, group)).await
@@ -163,9 +162,8 @@ impl Producer {
     /// While a broker is down, keys move to other queues and lose their order, unless the producer has
     /// [`strict_order`](crate::ProducerBuilder::strict_order).
     ///
-    /// Prefer [`send_in_group`](Self::send_in_group). This method does not store the key in the message. An ordered
-    /// consumer in receive mode therefore cannot process different keys in parallel, and handles the whole queue one
-    /// message at a time.
+    /// Prefer [`send_in_group`](Self::send_in_group). `send_keyed` does not store the key in the message, so an ordered
+    /// consumer in receive mode handles the whole queue one message at a time, instead of different keys in parallel.
     ///
     /// ```no_run
     /// # use minimq_client::*;
@@ -214,7 +212,7 @@ impl Producer {
         self.shared().send_counters.track(1, sending).await
     }
 
-    /// Sends a message without waiting for an answer. If it is lost, nobody notices.
+    /// Sends a message without waiting for an answer, so a loss goes unnoticed.
     pub async fn send_oneway(&self, message: Message) -> Result<()> {
         let sending = async {
             let outgoing = Outgoing::single(self.shared(), message)?;
@@ -244,7 +242,7 @@ impl Producer {
 
     /// Sends a message together with others that are sent at about the same time; see
     /// [`batching`](crate::ProducerBuilder::batching). The receipt has the message's own id and offset. If the future
-    /// is dropped after the message has joined a batch, the message is sent nevertheless.
+    /// is dropped after the message has joined a batch, the message is still sent.
     ///
     /// Messages do not keep their order: each batch may go to another queue, and sends may overtake each other while
     /// the producer's buffer is full. For order, see [`send_keyed_batched`](Self::send_keyed_batched).
@@ -267,10 +265,10 @@ impl Producer {
             .track_unpin(1, BatchedSend::new(self.shared(), message))
     }
 
-    /// As [`send_keyed`](Self::send_keyed), but in a batch with other messages for the same queue, see
-    /// [`batching`](crate::ProducerBuilder::batching). Start many sends at a time. Those with the same key are stored
-    /// in the order in which their futures are first polled. If a send fails, the later sends with its key that are
-    /// still waiting fail with [`Error::EarlierFailed`].
+    /// As [`send_keyed`](Self::send_keyed), but in a batch with other messages for the same queue; see
+    /// [`batching`](crate::ProducerBuilder::batching). Start many sends at a time. Messages with the same key are
+    /// stored in the order in which their futures are first polled. If a send fails, the later sends with its key that
+    /// are still waiting fail with [`Error::EarlierFailed`].
     pub async fn send_keyed_batched(&self, key: &str, message: Message) -> Result<SendReceipt> {
         let shared = self.shared();
         shared
@@ -319,7 +317,7 @@ impl Producer {
     /// | `Ok` with another status; the state is `Rollback` | has not run, because the broker could still lose the message | is rolled back |
     /// | `Err` | has not run | may be stored and passed to the checker, unless [`Error::never_sent`] |
     ///
-    /// So check the state: `Ok` alone does not say that the work is done.
+    /// So check the state: `Ok` alone does not mean that the work is done.
     pub async fn send_in_transaction<F, Fut>(
         &self,
         message: Message,
@@ -430,7 +428,7 @@ impl Drop for Handle {
                 if let Some(tracer) = &shared.tracer {
                     tracer.flush().await;
                 }
-                // Unregister at the brokers, unless a new producer of this client has taken the group name meanwhile.
+                // A new producer of this client may have taken the group name meanwhile.
                 if !shared.core.producers.contains_key(&shared.group) {
                     shared.core.unregister_producer(&shared.group).await;
                 }

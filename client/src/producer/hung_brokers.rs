@@ -84,8 +84,8 @@ impl ProducerState {
             .spawn(probing.run_until_cancelled_owned(probe));
     }
 
-    /// Runs a step that comes before the message is sent, such as connecting. If the step exceeds `limit`, returns a
-    /// connect error, so that the message counts as never sent.
+    /// Runs a step that precedes the send, such as connecting. If the step exceeds `limit`, returns a connect error, so
+    /// that the message counts as never sent.
     pub(super) async fn run_step_with_timeout(
         &self,
         limit: Duration,
@@ -111,7 +111,7 @@ async fn probe(core: Weak<Core>, hung: Arc<HungBrokers>, queue: MessageQueue) {
         let Some(core) = core.upgrade() else { return };
         let addrs = core.routes.broker(&queue.broker_name).unwrap_or_default();
         let Some(master) = addrs.get(&0) else { break };
-        // Any answer shows that the broker is responsive, even a refusal because it does not support this request.
+        // Any answer shows that the broker is responsive, even a refusal.
         let request = Command::request(request::DESCRIBE_FOR_SDK).with_ext("topic", &queue.topic);
         if core
             .remoting

@@ -19,8 +19,8 @@ pub(super) fn index_of(key: &str, queue_count: usize) -> usize {
 }
 
 impl ProducerState {
-    /// Makes the next send rebuild the topic's queue list. Normally only a changed route does that. But while a topic
-    /// is resized, its order configuration may change although its route does not.
+    /// Makes the next send rebuild the topic's queue list. Normally only a changed route triggers a rebuild, but a
+    /// resize may change the order configuration without changing the route.
     pub(super) fn invalidate_queues(&self, topic: &str) {
         if let Some(mut cached) = self.strict_order_queues.get_mut(topic) {
             cached.route = None;
