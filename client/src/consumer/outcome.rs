@@ -7,9 +7,8 @@ use std::time::Duration;
 use minimq_protocol::header::error_text;
 
 thread_local! {
-    /// The text of the last handler error that was converted to an outcome on this thread. The conversion is a `From`
-    /// impl, which can return only the outcome, and a field for the text in the public outcome types would break the
-    /// API. So the conversion leaves the text here for the consumer to pick up.
+    /// The text of the last handler error that was converted to an outcome on this thread. A `From` impl can return
+    /// only the outcome, and adding the text to the public outcome types would break the API.
     pub(super) static CONVERTED: Cell<Option<String>> = const { Cell::new(None) };
 }
 
@@ -27,16 +26,15 @@ pub enum Outcome {
     Done,
     /// Deliver it again. The delay grows each time.
     Retry,
-    /// Deliver it again after the time that the broker has for this delay level. For any other delay, see
-    /// [`Outcome::retry_after`].
+    /// Deliver it again after the broker's delay for this level. For any other delay, see [`Outcome::retry_after`].
     RetryAtLevel(i32),
     /// Put it into the dead-letter topic at once.
     Reject,
 }
 
 /// A new `Outcome` variant would break exhaustive matches, so a custom delay is encoded as
-/// `RetryAtLevel(i32::MIN + code)`. For a short delay, `code` is the number of milliseconds, and is below this
-/// constant. For a longer one, `code` is this constant plus the number of seconds.
+/// `RetryAtLevel(i32::MIN + code)`. A `code` below this constant is a number of milliseconds. For a longer delay,
+/// `code` is this constant plus the number of seconds.
 const SECONDS_CODE_BASE: u128 = 1 << 29;
 
 impl Outcome {
@@ -57,7 +55,7 @@ impl Outcome {
         let Self::RetryAtLevel(level) = self else {
             return None;
         };
-        // A code of `2 * SECONDS_CODE_BASE` or more is no custom delay: `level` is then an ordinary delay level.
+        // A code of `2 * SECONDS_CODE_BASE` or more is an ordinary delay level.
         match u128::from(level.abs_diff(i32::MIN)) {
             ms if ms < SECONDS_CODE_BASE => Some(Duration::from_millis(ms as u64)),
             code if code < 2 * SECONDS_CODE_BASE => {
@@ -153,9 +151,8 @@ impl<E: Display> From<Result<(), E>> for Outcomes {
     }
 }
 
-/// Wraps the result of a `try_run` handler, whose `Ok` value is an outcome. The wrapper is needed because `Result`
-/// itself can have only one `From` conversion. With a second, the compiler could not infer the type of a handler that
-/// only returns `Err`.
+/// Wraps the result of a `try_run` handler, whose `Ok` value is an outcome. If `Result` itself had a second `From`
+/// conversion, the compiler could not infer the type of a handler that only returns `Err`.
 pub(super) struct FallibleOutcome<O, E>(pub(super) Result<O, E>);
 
 impl<O: Into<Self>, E: Display> From<FallibleOutcome<O, E>> for Outcomes {

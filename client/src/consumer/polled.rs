@@ -93,13 +93,13 @@ impl std::fmt::Debug for PullConsumerBuilder {
 /// [`stop`](Self::stop).
 ///
 /// Polled messages are committed only once they are marked as consumed, by default at the next poll. Each clone marks
-/// the messages that it has polled itself, so give each worker one clone for all its polls. If a clone is dropped
-/// before it has marked its messages, the other clones get those messages.
+/// the messages that it has polled itself, so give each worker one clone for all its polls. If a clone is dropped, its
+/// unmarked messages go to the other clones.
 #[derive(Clone)]
 #[must_use = "the consumer stops when its last clone is dropped"]
 pub struct PullConsumer {
-    /// Declared before `poller`, so that it is dropped first. When the last clone is dropped, the consumer thus stops
-    /// before the poller could hand its unconsumed messages to other clones.
+    /// Declared before `poller`, so that dropping the last clone stops the consumer before the poller can release its
+    /// unconsumed messages for redelivery.
     handle: Arc<ConsumerHandle>,
     poller: Poller,
     auto_commit: bool,
@@ -300,8 +300,8 @@ impl PullConsumer {
             .await
     }
 
-    /// Offset of the first message of a queue stored at or after a time, ms since 1970. If all messages are older, the
-    /// offset of the last message.
+    /// The offset of a queue's first message that was stored at or after `timestamp`, in ms since 1970. If all messages
+    /// are older, the offset of the last message.
     pub async fn offset_for_time(&self, queue: &MessageQueue, timestamp: i64) -> Result<i64> {
         let queue = with_namespace(self.core(), queue);
         let first_offset = self
@@ -349,7 +349,7 @@ impl PullConsumer {
     /// Call it only when the last poll is processed. Otherwise, as after a `select!`, call [`stop`](Self::stop).
     pub async fn shutdown(&self) {
         if self.auto_commit {
-            // Mark another clone's messages only if at most one clone has polled: one of several may still be working.
+            // If several clones have polled, one may still be working, so their messages are not marked.
             self.poller.finish_own_or_others(1);
         }
         _ = self.stop().await;

@@ -1,5 +1,5 @@
 //! The queues assigned to a consumer. Each has its own task, so a hung broker delays only its own queues. `mod.rs`
-//! defines the stages of a queue: assigned, acquired, revoked, draining and handed over.
+//! defines the stages of a queue.
 //!
 //! A consumer calls the methods in this order:
 //!
@@ -136,7 +136,6 @@ impl Assignment {
         self.runner.started.cancel();
     }
 
-    /// Replaces the topic's assigned queues: revokes those missing from `queues`, and starts tasks for new ones.
     pub(super) fn set_topic(self: &Arc<Self>, topic: &str, queues: BTreeSet<MessageQueue>) {
         let mut table = self.table.lock();
         let before = table.assigned.remove(topic).unwrap_or_default();
@@ -179,7 +178,7 @@ impl Assignment {
     }
 
     pub(in crate::consumer) fn replace_all(self: &Arc<Self>, queues: Vec<MessageQueue>) {
-        // Begin with an empty set for each current topic, so that topics missing from `queues` are revoked.
+        // Topics that are missing from `queues` keep an empty set, so that their queues are revoked.
         let mut by_topic = BTreeMap::from_iter(
             self.topics()
                 .into_iter()
@@ -352,7 +351,7 @@ impl Assignment {
         let mut results = join_all(commits).await;
         self.membership().health.check_commits()?;
         // Return the first error. If another commit may have reached a broker, `track` wraps the error to say so.
-        // Commits that had nothing to send must not count for that.
+        // Commits that had nothing to send are left out, because they reached no broker.
         results.retain(|result| !matches!(result, Ok(SideEffects::None)));
         let mut effects = SideEffects::from_results(&results);
         results
@@ -386,7 +385,6 @@ impl Assignment {
         join_all(lags).await.into_iter().sum()
     }
 
-    /// A stopping consumer calls this before it leaves the group.
     pub(in crate::consumer) async fn wait_until_drained(&self) {
         self.runner.stages.draining.wait().await;
         match &self.runner.store {
@@ -429,8 +427,8 @@ impl Assignment {
         }
     }
 
-    /// Tells the application and the brokers about the topic's new queues. The brokers are told by a heartbeat with a
-    /// new subscription version.
+    /// Tells the application about the topic's new queues, and the brokers through a heartbeat with a new subscription
+    /// version.
     fn announce(&self, topic: &str, queues: &[MessageQueue]) {
         let Membership {
             core,

@@ -1,5 +1,4 @@
-//! Client-side rebalancing: decides which queues this member of a consumer group gets (`RebalanceImpl` of RocketMQ
-//! 4.9.8).
+//! Client-side rebalancing (`RebalanceImpl` of RocketMQ 4.9.8).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -49,7 +48,6 @@ async fn rebalance(assignment: &Arc<Assignment>) -> Result<()> {
     let membership = assignment.membership();
     let topics = membership.topics();
     if assignment.is_manual {
-        // The application assigns the queues itself, so there is nothing to rebalance and nothing that can fail.
         topics
             .iter()
             .for_each(|topic| topic.indicator.report_healthy());
@@ -108,8 +106,7 @@ async fn allocate_queues(
         .collect())
 }
 
-/// Fetches the ids of the group's members. All members ask the brokers in the same order, so that they get the same
-/// list.
+/// All members ask the brokers in the same order, so that they get the same list.
 async fn member_ids(membership: &Membership, topic: &str, route: &Route) -> Result<Vec<String>> {
     let requests = Vec::from_iter(route.each_broker().zip(0..).map(|((_, addr), position)| {
         Box::pin(async move {
@@ -137,8 +134,8 @@ async fn member_ids(membership: &Membership, topic: &str, route: &Route) -> Resu
     ids
 }
 
-/// Fails with a refusal if this client is missing from the broker's list. The exception is a fixed allocation, which
-/// does not use the list.
+/// Fails with a refusal if this client is missing from the broker's list, unless the allocation is fixed and so does
+/// not use the list.
 async fn member_ids_at(membership: &Membership, addr: &str) -> Result<Vec<String>> {
     let Membership {
         core,

@@ -39,7 +39,6 @@ pub(super) async fn commit(
         check_ownership(queue).await?;
     }
     store.write(&queue.queue, offset, kind).await?;
-    // Repeating a confirmed offset in a one-way commit leaves that offset confirmed.
     last.is_confirmed =
         kind == CommitKind::Confirmed || last.is_confirmed && last.offset == Some(offset);
     last.offset = Some(offset);

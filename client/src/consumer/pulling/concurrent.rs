@@ -1,5 +1,5 @@
-//! Concurrent consumption: many calls of the application's handler run at the same time, and failed messages are sent
-//! back to the broker, which redelivers them later (`ConsumeMessageConcurrentlyService` of RocketMQ 4.9.8).
+//! Concurrent consumption (`ConsumeMessageConcurrentlyService` of RocketMQ 4.9.8). Failed messages are sent back to the
+//! broker, which redelivers them later.
 
 use std::future::poll_fn;
 use std::iter;
@@ -22,10 +22,9 @@ use crate::hooks::HandlerEnd;
 /// If a failed message could not be sent back, its handler is called again after this time.
 const LOCAL_RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// One `take` from the queue's buffer gets the messages for at most this many handler calls.
 const MAX_CALLS_PER_TAKE: usize = 32;
-/// `dispatch` normally polls handler calls inline. If one blocks the thread for longer than this, each call in the next
-/// `SPAWN_PERIOD` gets its own task instead, so that all threads are used.
+/// If a handler call that is polled inline blocks the thread for longer than this, each call in the next `SPAWN_PERIOD`
+/// gets its own task, so that all threads are used.
 const MAX_INLINE_TIME: Duration = Duration::from_micros(100);
 const SPAWN_PERIOD: Duration = Duration::from_millis(100);
 
@@ -110,8 +109,8 @@ impl FinishedMessages {
     }
 }
 
-/// The result of one handler call. `batch` has its messages only if all were consumed. Otherwise it is empty, because
-/// `settle` has already dealt with each message.
+/// The result of one handler call. If any message failed, `batch` is empty, because `settle` has already dealt with
+/// each message.
 #[derive(Default)]
 struct ConsumedBatch {
     batch: Vec<Delivery>,
@@ -145,7 +144,7 @@ async fn consume(
     ConsumedBatch::default()
 }
 
-/// A failed message is first sent back to the broker; if that fails, it is retried locally.
+/// A failed message is sent back to the broker. If that fails, it is retried locally.
 async fn settle(
     queue: &Arc<AssignedQueue>,
     mut delivery: Delivery,

@@ -31,8 +31,7 @@ use crate::process_queue::ProcessQueue;
 
 const ERROR_BACKOFF: Duration = Duration::from_secs(1);
 const UNREACHABLE_BACKOFF: Duration = Duration::from_millis(250);
-/// A pull is *early* if it reaches the broker before the heartbeat that registers the subscription. This is the pause
-/// after such a pull.
+/// The pause after an *early* pull, which reached the broker before the heartbeat that registers the subscription.
 const EARLY_PULL_BACKOFF: Duration = Duration::from_millis(50);
 /// After this many early pulls in a row, they are treated like other errors.
 const MAX_EARLY_PULLS: u32 = 10;
@@ -58,7 +57,6 @@ pub(super) struct Fetcher {
     shared: Arc<SharedFetchState>,
     slot: Arc<QueueSlot>,
     queue: Arc<AssignedQueue>,
-    /// Whether the consumer is a `PullConsumer`, which has no handler.
     is_polled: bool,
     /// The id of the broker that the last answer suggested pulling from.
     suggested_broker: i64,
@@ -124,16 +122,14 @@ impl Fetcher {
         }
     }
 
-    /// Whether the budget lets this queue buffer more, given that it already holds `held_bytes`. If there are other
-    /// queues, this one may grow only while it holds less than the unused part of the budget. So a queue whose messages
-    /// are not consumed cannot take the whole budget.
+    /// If there are other queues, this one may grow only while it holds less than the unused part of the budget. So a
+    /// queue whose messages are not consumed cannot take the whole budget.
     fn may_grow_from(&self, held_bytes: usize) -> bool {
         let is_only_queue = self.shared.queue_count.load(Ordering::Relaxed) <= 1;
         self.queue.membership.budget.available() > if is_only_queue { 0 } else { held_bytes }
     }
 
-    /// Waits until the buffer is not full and the budget lets it grow. An empty queue ignores the budget, and a queue
-    /// with a reservation does not wait at all.
+    /// An empty queue ignores the budget, and a queue with a reservation does not wait at all.
     async fn wait_for_room(&self) {
         let settings = &self.queue.membership.settings;
         let has_room = || {
@@ -183,8 +179,7 @@ impl Fetcher {
                 Box::pin(self.dead_letter(record, error)).await?
             }
             Some(UnpackError::OverBudget { record_bytes }) => {
-                // The rest of the answer was discarded. Reserve room for the first discarded record, which the next
-                // pull fetches again.
+                // Reserve room for the first discarded record, which the next pull fetches again.
                 self.slot.indicator.report_healthy();
                 sleep(settings.pull_pause).await;
                 self.wait_for_room().await;

@@ -12,7 +12,7 @@ const AVOID_DURATION: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
 pub(super) struct FilterServers {
-    /// For each server that has failed, its address and the time until which it is avoided.
+    /// By the server's address.
     avoided_until: Mutex<HashMap<String, Instant>>,
 }
 

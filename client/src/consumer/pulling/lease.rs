@@ -1,5 +1,5 @@
-//! A consumer's view of its lock on a queue, which the broker grants for a limited time. The lease decides whether the
-//! consumer may commit offsets and run ordered handlers.
+//! A consumer's view of its lock on a queue. The lease decides whether the consumer may commit offsets and run ordered
+//! handlers.
 
 use std::time::Duration;
 
@@ -19,7 +19,6 @@ const EXPIRES_AFTER: Duration = Duration::from_secs(55);
 #[derive(Clone)]
 pub(super) enum LockState {
     Requested,
-    /// The lock request has failed with this error.
     Unavailable(Error),
     Refused(LockHolder),
     Held {
