@@ -182,7 +182,6 @@ impl Region {
     /// If the pages could not be mapped now. They are then mapped when they are read.
     pub fn map_for_reading(&self, range: Range<usize>) -> io::Result<()> {
         if range.len() < rustix::param::page_size() {
-            // There is no whole page, for example after a single small message.
             return Ok(());
         }
         self.release(range.clone());
@@ -310,9 +309,8 @@ impl RegionWriter {
         let written =
             unsafe { std::slice::from_raw_parts(self.region.base.add(from), self.written - from) };
         write_back(written, from).inspect_err(|_| {
-            // Recovery could mistake the partly written bytes for messages, so overwrite them with zeros. On a full
-            // disk this may fail too. A message whose send was refused may then be stored after all, as after a send
-            // that timed out.
+            // Recovery could mistake the partly written bytes for messages, so overwrite them with zeros. If that fails
+            // too, as it may on a full disk, a refused message may be stored after all, as after a send that timed out.
             let _ = write_back(&vec![0; written.len()], from);
         })
     }
@@ -369,7 +367,7 @@ unsafe impl RegionMemory for Mapped {
     }
 }
 
-/// Maps the first `len` bytes of a file. The file must be that long.
+/// The file must be at least `len` bytes long.
 pub(crate) fn map_file(file: &File, len: usize) -> io::Result<Box<dyn RegionMemory>> {
     Ok(Box::new(Mapped {
         map: MmapOptions::new().len(len).map_raw(file)?,

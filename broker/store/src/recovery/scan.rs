@@ -10,9 +10,6 @@
 //!
 //! A record between `start` and `dispatch_from` must already have its queue entry. If one does not, the queues cannot
 //! be trusted, and the scan is repeated over the whole log.
-//!
-//! A damaged range is at first only a `Suspect`. If an intact record follows, the range is a hole; otherwise the log
-//! ends where the range begins.
 
 mod suspects;
 
@@ -41,8 +38,8 @@ use crate::offset::PhysicalOffset;
 const TAIL_FILES_TO_SCAN: usize = 3;
 /// This many bytes before the checkpointed offset are scanned anyway. Readers and the scrub check older data.
 const RECHECKED_BYTES: i64 = 64 << 20;
-/// To start in the middle of a file, the scan needs a record boundary. It asks the consume queues for a record that
-/// starts within a range of this many bytes.
+/// To start in the middle of a file, the scan asks the consume queues for a record that starts within a range of this
+/// many bytes.
 const RECORD_SEARCH_BYTES: i64 = 8 << 20;
 /// RocketMQ subtracts this margin from the checkpoint's times, ms.
 const CHECKPOINT_MARGIN_MS: i64 = 3_000;
@@ -68,7 +65,6 @@ pub(crate) struct TrailingData {
     pub(crate) records_end: Option<i64>,
 }
 
-/// The inputs of the scan. `Pass` has the state that changes while the log is read.
 pub(crate) struct Scan<'a> {
     pub(crate) config: &'a StoreConfig,
     pub(crate) files: Arc<Vec<Arc<LogFile>>>,
@@ -120,8 +116,8 @@ impl Scan<'_> {
         }
     }
 
-    /// Scans the whole log and passes all records to `derived`. The caller uses this after `run`, if it has undone a
-    /// topic's deletion or if `lacks_records` is true. `durable` is the durable offset that `run` has reported.
+    /// Scans the whole log and passes all records to `derived`. This is needed after `run` if a topic's deletion was
+    /// undone, or if `lacks_records` is true. `durable` is the durable offset that `run` has reported.
     pub(crate) fn run_all(
         &self,
         durable: i64,
@@ -133,8 +129,8 @@ impl Scan<'_> {
             .map_or_else(|| full_scan_error(self), Ok)
     }
 
-    /// Whether any queue lacks entries for its last messages in the log. This happens if a damaged entry pointed beyond
-    /// the log's end, so that truncation has removed it. `seen` has the next offsets according to the scan.
+    /// Whether any queue lacks entries for its last messages in the log. This happens if truncation has removed a
+    /// damaged entry that pointed beyond the log's end. `seen` has the next offsets according to the scan.
     pub(crate) fn lacks_records(&self, seen: &QueueOffsets, derived: &dyn Derived) -> bool {
         let mut consume_queue_ends = QueueOffsets::default();
         derived.next_offsets(&mut |topic, queue_id, next| {
@@ -245,8 +241,8 @@ impl Scan<'_> {
         }))
     }
 
-    /// Tries to shorten the scan. Returns the offset of a record at which the scan can start instead of at
-    /// `first_file_start`. According to the checkpoint, log and queues are complete and on disk up to that record.
+    /// Returns the offset of a record after `first_file_start` at which the scan can start, because the checkpoint
+    /// shows that log and queues are complete and on disk up to there.
     fn start_near_checkpoint(
         &self,
         needed_from: i64,
@@ -258,8 +254,7 @@ impl Scan<'_> {
             .flushed_offset?
             .min(self.checkpoint.dispatched_offset?);
         let from = on_disk.min(needed_from).min(self.max_end) - RECHECKED_BYTES;
-        // Give up if the scan would not get shorter. Also give up if earlier scans have found damage, because only a
-        // scan shows whether that damage is still there.
+        // Known damage needs the longer scan, which shows whether the damage is still there.
         if from <= first_file_start || !self.known_damage.is_empty() {
             return None;
         }
@@ -270,7 +265,7 @@ impl Scan<'_> {
     }
 
     /// The start of the first file to scan. The scan must include the last `TAIL_FILES_TO_SCAN` used files, and the
-    /// file that contains `needed_from` or `max_end`, whichever is lower. After a crash it must also include all that
+    /// file that contains the lower of `needed_from` and `max_end`. After a crash it must also include everything that
     /// the checkpoint does not show to be on disk.
     fn first_file_to_scan(&self, needed_from: i64) -> i64 {
         // Files that were created in advance and are still empty do not count.
@@ -393,7 +388,7 @@ impl Scan<'_> {
     }
 }
 
-/// The error for an impossible result: a scan from the start of the log has reported that earlier records are missing.
+/// A scan from the start of the log cannot find that earlier records are missing, so this error should never occur.
 fn full_scan_error(scan: &Scan<'_>) -> Result<ScanResult, StoreError> {
     let path = scan
         .files
@@ -433,7 +428,7 @@ enum ReadOutcome {
     Continue,
     /// A record before `dispatch_from` has no queue entry.
     MissingInQueues,
-    /// No usable record starts here, for this reason, and no length is known to skip it.
+    /// No usable record starts here, and the length of the damage is unknown. The string is the reason.
     NoRecord(String),
     /// A damaged record whose length is known.
     Suspect(Suspect),

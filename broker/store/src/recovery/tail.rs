@@ -1,11 +1,10 @@
-//! Chooses whether recovery takes damage in the commit log for a torn tail or for a hole.
+//! Decides whether damage in the commit log is a torn tail or a hole.
 //!
 //! An intact record after the damage does not prove a hole, because unflushed pages reach the disk in any order. So the
 //! rule depends on what the last stop can have lost.
 //!
-//! Intact records inside a torn tail are removed with it. Keeping them would do harm: such a record may mark a delayed
-//! message or a transaction as delivered, although the delivered copy was lost. A slave would not notice the gap
-//! either.
+//! Intact records inside a torn tail are removed with it. Such a record may mark a delayed message or a transaction as
+//! delivered, although the delivered copy was lost. A slave would not notice the gap either.
 
 use super::last_run::{LastRun, StopKind};
 use crate::checkpoint::CheckpointContent;
@@ -19,9 +18,9 @@ pub(crate) enum TornWrites {
     /// Any damage from this log offset on starts the torn tail, because only some unflushed pages may have reached the
     /// disk.
     AnyFrom(i64),
-    /// From this log offset on, damage starts the torn tail if it includes a sector of zeros, the sign of a page that
-    /// was never written. Unlike `AnyFrom`, this asks for evidence before it truncates, because these records may have
-    /// been flushed and acknowledged. If the truncation removes intact records, a health alarm is raised.
+    /// From this log offset on, damage starts the torn tail only if it includes a sector of zeros, the sign of a page
+    /// that was never written. This evidence is required because the records may have been flushed and acknowledged. If
+    /// the truncation removes intact records, a health alarm is raised.
     ZerosFrom(i64),
 }
 
@@ -39,8 +38,6 @@ impl TailRule {
         torn: TornWrites::LastWrite,
     };
 
-    /// Chooses the rule from the way in which the last run ended.
-    ///
     /// `queues_end` is the log offset after the last record that has a consume queue entry. It can be more recent than
     /// the checkpoint, which lags by about a second. `epochs` is `None` for a standalone store.
     pub(crate) fn for_last_run(
@@ -68,9 +65,8 @@ impl TailRule {
             }
             // A replica that has kept its unflushed pages.
             (_, Some(true)) => rule(dispatched, TornWrites::LastWrite),
-            // A standalone broker, after only its process died (`Kill`) or after a crash of unknown kind (`Crash`). A
-            // volume can lose unflushed pages even without a reboot, and there is no replica to repair a hole from. So
-            // zeros after the flushed offset count as a torn tail.
+            // A standalone store's volume can lose unflushed pages even without a reboot, and there is no replica to
+            // repair a hole from. So zeros after the flushed offset count as a torn tail.
             (StopKind::Kill, None) => rule(dispatched, TornWrites::ZerosFrom(flushed)),
             (StopKind::Crash, None) => rule(flushed, TornWrites::ZerosFrom(flushed)),
         }

@@ -1,6 +1,6 @@
 //! Finds and repairs damage in the commit log of an open store. Recovery checks only the last files, and a disk can
-//! lose data at any time. The `DamageList` holds the damaged ranges, called *parts*. For each part, the broker fetches
-//! intact bytes from another member of its set and calls `repair`. If it gets none, it calls `give_up`.
+//! lose data at any time. For each part in the `DamageList`, the broker fetches intact bytes from another member of its
+//! set and calls `repair`. If it gets none, it calls `give_up`.
 //!
 //! What `repair` and `give_up` do depends on when the part was found:
 //!
@@ -107,8 +107,7 @@ pub fn repair(store: &Store, part: &DamagedPart, patch: &Patch) -> Result<(), St
     let files = store.log().files_in(log_range.start, log_range.end);
     patch.write_to(&files)?;
     store.reader().invalidate_block_cache();
-    // A `Waiting` part was found while the store was open, so its queue entries exist. Verify the copy on disk,
-    // bypassing the page cache, and remove the range from the list.
+    // Verify the copy on disk, bypassing the page cache.
     if part.state == DamageState::Waiting {
         let mut search = RecordSearch::new(&read_handles(&files, ReadFrom::Disk));
         if search.find_chain_break(log_range.clone())?.is_some() {
@@ -162,8 +161,8 @@ pub fn deleted_log_file(store: &Store) -> Option<String> {
         .file_list()
         .into_iter()
         .rfind(|(path, ..)| is_missing(path))?;
-    // Retention deletes the oldest file just before it removes it from the list. A file that is missing for that reason
-    // needs no warning.
+    // Retention deletes the oldest file just before it removes the file from the list, so an expired file needs no
+    // warning.
     let has_expired = start.get() < store.log_store().checkpoint().log_start();
     (!has_expired).then(|| {
         format!(

@@ -16,8 +16,8 @@ pub struct DoubtfulEnd {
 }
 
 impl DoubtfulEnd {
-    /// Returns `None` if no record can be missing after the recovered end. Also returns `None` if the store is already
-    /// marked as incomplete, because there is then no doubt to settle.
+    /// Returns `None` if no record can be missing after the recovered end, or if the store is already known to be
+    /// incomplete.
     #[must_use]
     pub fn of(store: &Store, role: StoreRole) -> Option<Self> {
         let log_store = store.log_store();
@@ -31,8 +31,7 @@ impl DoubtfulEnd {
         // recorded.
         let is_known_incomplete = !epochs.intact || damage.lost_end().is_some();
         let may_have_lost_records = match &report.cut {
-            // Recovery has truncated the log. That may have lost records, unless the truncation was scheduled to match
-            // a master's log.
+            // The truncation may have lost records, unless it was scheduled to match a master's log.
             Some(_) => epochs.cut.is_none(),
             // Nothing was truncated, but an unclean shutdown may have lost records without a trace. That matters only
             // on a master: a slave fetches missing records from its master anyway.

@@ -63,7 +63,6 @@ pub struct Cleaner {
     log_folders: Vec<PathBuf>,
     root: PathBuf,
     settings: RwLock<Settings>,
-    /// Whether the settings were changed since the thread last read them.
     settings_changed: AtomicBool,
     manual_rounds_left: AtomicU32,
     /// The log from this offset on is not deleted.
@@ -286,8 +285,7 @@ impl Cleaner {
         }
     }
 
-    /// How many more bytes the log's disk can take before messages are refused, or before unexpired messages are
-    /// deleted.
+    /// How many more bytes the log's disk can take before messages are refused or deleted early.
     pub(crate) fn room_below_watermark(&self) -> Option<u64> {
         let settings = self.settings();
         let limit = if settings.may_delete_early {
@@ -298,7 +296,7 @@ impl Cleaner {
         Some(bytes_below(self.log_space()?, limit))
     }
 
-    /// The space of the log's disk. If the log spans several disks, returns the space of the emptiest one.
+    /// If the log spans several disks, returns the space of the emptiest one.
     fn log_space(&self) -> Option<Space> {
         self.log_folders
             .iter()
@@ -314,9 +312,9 @@ impl Cleaner {
             .ok()
     }
 
-    /// How many log files have to be deleted, whatever their age, to bring the disks back to the threshold for early
-    /// deletion. This is computed in advance, not measured after each deletion, because the space of a deleted file is
-    /// free only when its last reader has finished.
+    /// How many log files must be deleted, whatever their age, to bring the disks back to the threshold for early
+    /// deletion. The count is computed in advance, because a deleted file's space is freed only when its last reader
+    /// has finished.
     fn early_deletion_count(&self) -> usize {
         let settings = self.settings();
         if !settings.may_delete_early {
@@ -332,7 +330,6 @@ impl Cleaner {
     pub fn round(&self) -> CleanReport {
         let verdict = self.check_disks();
         let mut report = CleanReport::default();
-        // Expired files are deleted only if space is short, at the configured hours, or on command.
         if verdict.space || self.is_deletion_hour() || self.take_manual_round() {
             report.log_files = self.delete_log_files(self.early_deletion_count());
         }
@@ -357,7 +354,7 @@ impl Cleaner {
             .is_ok()
     }
 
-    /// Deletes the oldest log files that are expired, and the first `early_count` files at any age. Returns how many
+    /// Deletes the first `early_count` files at any age, and further files while they are expired. Returns how many
     /// were deleted.
     fn delete_log_files(&self, early_count: usize) -> usize {
         let mut deleted = 0;
@@ -418,7 +415,7 @@ impl Cleaner {
     /// Whether the log file that starts at `file` is older than the retention time. False if its age is unknown.
     fn is_expired(&self, file: PhysicalOffset) -> bool {
         // A negative age means that the file was written under a wrong clock. A file is at least as old as the files
-        // after it, so take the age of the first file from here on whose age is not negative.
+        // after it, so use the first age from this file on that is not negative.
         std::iter::successors(Some(file), |file| Some(self.log.next_file_start(*file)))
             .take_while(|file| *file < self.log.max_offset())
             .map_while(|file| self.age_ms(file))

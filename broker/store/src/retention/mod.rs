@@ -1,7 +1,6 @@
 //! Deletes old files, and refuses messages when a disk is full (`DefaultMessageStore` of RocketMQ 4.9.8).
 //!
-//! Related code elsewhere: `ConsumeQueues::delete_topics` deletes topics, and the commit log itself detects a
-//! completely full disk when it creates its next file.
+//! The commit log itself detects a completely full disk when it creates its next file.
 
 pub mod cleaner;
 pub mod watermark;

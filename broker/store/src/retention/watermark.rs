@@ -1,5 +1,5 @@
-//! The disk-usage thresholds of retention (`DefaultMessageStore` of RocketMQ 4.9.8): decides when to delete expired
-//! commit-log files, when to delete unexpired ones, and when to refuse messages. No I/O.
+//! The disk-usage thresholds at which retention deletes files or refuses messages (`DefaultMessageStore` of RocketMQ
+//! 4.9.8).
 
 use crate::config::StoreConfig;
 
@@ -63,7 +63,6 @@ impl Watermarks {
         }
     }
 
-    /// The usage above which unexpired files are deleted, if `cleanFileForciblyEnable` allows that.
     pub(super) fn early_deletion_threshold(&self) -> u64 {
         self.force.min(self.refuse)
     }

@@ -1,5 +1,5 @@
-//! How the recovery scan handles damage. The scan cannot tell at once whether damage is a hole or the end of the log.
-//! So when it fails to read a record, it takes these steps:
+//! How the recovery scan handles damage. The scan cannot tell at once whether damage is a hole or the end of the log,
+//! so it first treats the range as a `Suspect`. When it fails to read a record, it takes these steps:
 //!
 //! 1. If the record's header is damaged, `end_despite_damaged_head` tries to find the record's end anyway.
 //! 2. `starts_torn_tail` checks for a torn tail. If there is one, the log ends.
@@ -9,8 +9,7 @@
 //! 4. At the next intact record, `confirm_holes` turns all suspects into holes. If none comes, the log ends at the
 //!    first suspect.
 //!
-//! After the scan, `has_data_after` and `end_of_complete_records` find out what data will be discarded when the log is
-//! truncated at its end.
+//! After the scan, `has_data_after` and `end_of_complete_records` find out what the truncation will discard.
 
 use std::ops::Range;
 
@@ -78,17 +77,12 @@ impl Pass<'_, '_> {
     pub(super) fn starts_torn_tail(&mut self, suspect: &Suspect) -> Result<bool, StoreError> {
         let at = suspect.range.from.get();
         let is_torn = match self.scan.tail.torn {
-            // The crash can have torn only the last write, so an intact record after this range would show it to be a
-            // hole. Let the scan look for one.
             TornWrites::LastWrite => false,
-            // From `start` on, only some of the pages may have reached the disk, so the crash explains any damage.
             TornWrites::AnyFrom(start) => at >= start,
-            // These records may have been flushed and acknowledged, so require evidence of a page that was never
-            // written.
             TornWrites::ZerosFrom(start) => at >= start && self.has_sector_of_zeros(suspect)?,
         };
-        // If earlier suspects are still unconfirmed, the log ends at the first of them and not here. The crash does not
-        // explain that earlier damage, so it is no torn tail.
+        // If earlier suspects are still unconfirmed, the log ends at the first of them. The crash does not explain that
+        // damage, so it is not a torn tail.
         self.found_torn_tail = is_torn && self.suspects.is_empty();
         Ok(is_torn)
     }
@@ -102,8 +96,8 @@ impl Pass<'_, '_> {
         let to = suspect.range.to.get().max(at + MIN_RECORD_LEN as i64);
         while at < to.min(base + file_size) {
             let len = SECTOR_SIZE - (at - base) as usize % SECTOR_SIZE;
-            // The record may start less than four bytes before a sector's end. That piece holds only the high bytes of
-            // the size field, which may well be zero in a valid record, so it proves no lost write.
+            // If the record starts less than four bytes before a sector's end, that sector holds only the high bytes of
+            // the size field. These may be zero in a valid record, so they do not prove a lost write.
             let is_in_valid_size_field = len < size_of::<i32>() && !suspect.bytes.is_empty();
             if !is_in_valid_size_field && self.scanner.peek(at, len)?.iter().all(|byte| *byte == 0)
             {
@@ -114,8 +108,8 @@ impl Pass<'_, '_> {
         Ok(false)
     }
 
-    /// The next seal locates the end of a record whose length fields are damaged. The seal is written last, so that
-    /// record was complete.
+    /// Locates the end of a record whose length fields are damaged. The seal is written last, so a record with a seal
+    /// was complete.
     fn end_of_next_seal(&mut self, at: i64) -> Result<Option<i64>, StoreError> {
         let bytes = self.scanner.peek(at, LONGEST_RECORD)?;
         let len = memchr::memmem::find(bytes, name::SEAL.as_bytes()).map(|start| start + SEAL_LEN);
@@ -131,9 +125,8 @@ impl Pass<'_, '_> {
             self.derived.see_damaged(&record);
         }
         let Range { start, end } = suspect.range.log_range();
-        // If the record's length fields do not add up (`bytes` is empty), its size may be wrong. A wrong size could
-        // point to the start of a much later record, and the scan would skip intact records. So in the durable part of
-        // the log, search for the next record instead.
+        // If the record's length fields do not add up (`bytes` is empty), its size may be wrong, and following it could
+        // skip intact records. So in the durable part of the log, search for the next record instead.
         let is_size_doubtful = suspect.bytes.is_empty() && start < self.durable;
         if is_size_doubtful || !self.is_plausible_record_start(end, start)? {
             return self.resync(suspect);
@@ -184,9 +177,9 @@ impl Pass<'_, '_> {
         }
         let (queues, last_stored) = (&self.queues, self.last_store_timestamp);
         let is_current = |record: &RecordRef<'_>| !is_stale(record, queues, last_stored);
-        // The search finds *chains* of adjacent records, but a chain may be an imitation inside a message body. A chain
-        // is real if a queue entry points into it. It is also real if it ends exactly where known damage begins, since
-        // that is a real record boundary. This second test works even if the consume queues are lost.
+        // The search finds *chains* of adjacent records, but a message body can imitate one. A chain is real if a queue
+        // entry points into it, or if it ends exactly where known damage begins, which is a record boundary. The second
+        // test works even if the consume queues are lost.
         let is_real = |chain: Range<PhysicalOffset>| {
             let mut known_damage = self.scan.known_damage.iter();
             Ok(known_damage.any(|part| part.range.from == chain.end)
@@ -261,9 +254,8 @@ impl Pass<'_, '_> {
     }
 }
 
-/// Called when an intact record was found: the suspects before it are holes in the middle of the log. Moves them to
-/// `damaged`, and keeps new messages from reusing their queue offsets. `dispatch` says whether the scan is rebuilding
-/// the consume queues for this part of the log.
+/// Moves the suspects before an intact record to `damaged`, and keeps new messages from reusing their queue offsets.
+/// `dispatch` says whether the scan is rebuilding the consume queues for this part of the log.
 pub(super) fn confirm_holes(
     suspects: &mut Vec<Suspect>,
     damaged: &mut Vec<DamagedRange>,
