@@ -188,7 +188,7 @@ impl BrokerLocks {
         self.changed.notify_one();
     }
 
-    /// Sends the lock and unlock requests as they become due. Ends when nothing is claimed or left to unlock.
+    /// Ends when nothing is claimed or left to unlock.
     async fn run(self: Arc<Self>) {
         loop {
             self.send_due_unlocks().await;
@@ -222,8 +222,7 @@ impl BrokerLocks {
         }
     }
 
-    /// A concurrent consumer that has waited for `HANDOVER_TIME` may take the lock from a client that has left the
-    /// group. A renewal never takes a lock from another client.
+    /// A renewal never takes a lock from another client.
     fn lock_mode_of(&self, entry: &ClaimEntry) -> LockMode {
         let is_held = matches!(*entry.state.borrow(), LockState::Held { .. });
         if is_held
@@ -305,8 +304,8 @@ impl BrokerLocks {
         let body = body_of(&addr, &answer, LockBatchResponseBody::from_json)?;
         Ok(LockAnswer {
             granted: body.lock_ok_mq_set.into_iter().collect(),
-            // The broker echoes `FROM_FORMER_MEMBERS` if the request had it and the broker supports it. In that case,
-            // any lock that was still refused belongs to a live member.
+            // If the broker echoes `FROM_FORMER_MEMBERS`, it supports that field, so any lock that it still refused
+            // belongs to a live member.
             holder_of_refused: if answer.ext.contains(FROM_FORMER_MEMBERS) {
                 LockHolder::Member
             } else {
@@ -316,11 +315,11 @@ impl BrokerLocks {
         })
     }
 
-    /// An unlock that fails with a retryable error is repeated while the consumer runs, because a broker keeps its
-    /// locks across a restart, and the queue's next owner would wait for the lock.
+    /// While the consumer runs, an unlock is repeated after a retryable error. A broker keeps its locks across a
+    /// restart, so the queue's next owner would otherwise have to wait for the lock.
     async fn send_due_unlocks(&self) {
         let Membership { core, stopping, .. } = &*self.membership;
-        // `_released` lives until this function ends, so that `LockClaim::release` returns only after the attempt.
+        // Holding `_released` until the end makes `LockClaim::release` return only after the attempt.
         let (queues, _released) = {
             let mut table = self.table.lock();
             if table

@@ -47,9 +47,9 @@ struct State {
 }
 
 impl OffsetFile {
-    /// `starts_at_end` says that the consumer starts at the end of a queue for which it has no offset. If such a
-    /// consumer has no file yet, it may copy the offsets of the most recently stopped member, so that a restart under a
-    /// new name skips no messages.
+    /// `starts_at_end` says that the consumer starts at a queue's end if it has no offset there. If such a consumer has
+    /// no file yet, it may copy the offsets of the most recently stopped member, so that a restart under a new name
+    /// skips no messages.
     pub(super) async fn open(
         folder: PathBuf,
         instance: Option<String>,
@@ -181,7 +181,6 @@ async fn run_blocking<T: Send + 'static>(
         .map_err(|source| Error::io(operation, source))
 }
 
-/// Returns the path of this member's file, and its lock.
 fn claim(folder: &Path, instance: Option<&str>) -> io::Result<(PathBuf, File)> {
     if let Some(instance) = instance {
         let path = folder.join(format!("offsets@{}.json", escaped(instance)));
@@ -200,7 +199,6 @@ fn claim(folder: &Path, instance: Option<&str>) -> io::Result<(PathBuf, File)> {
             return Ok((path, lock));
         }
         number += 1;
-        // Warn only once.
         if number == 2 {
             tracing::warn!(
                 "several broadcast members without a name share {}, and may swap their offsets when they restart; name \

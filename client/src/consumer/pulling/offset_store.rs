@@ -90,8 +90,8 @@ impl OffsetStore {
     }
 }
 
-/// Polls the route until it names a master other than `addr`, and then returns the error with which to abandon the
-/// commit. Without this, a hung master would block the queue's next commit until the timeout, even after a failover.
+/// Waits until the route names a master other than `addr`, and returns the error with which to abandon the commit.
+/// Otherwise a hung master would block the queue's next commit until the timeout, even after a failover.
 async fn wait_for_new_master(core: &Core, queue: &MessageQueue, addr: &str) -> Error {
     let started = tokio::time::Instant::now();
     loop {

@@ -1,5 +1,4 @@
-//! Ordered consumption: each queue delivers its next message only after the previous one was consumed
-//! (`ConsumeMessageOrderlyService` of RocketMQ 4.9.8).
+//! Ordered consumption (`ConsumeMessageOrderlyService` of RocketMQ 4.9.8).
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -93,7 +92,7 @@ async fn wait_until_ready(
         if queue.lease.as_ref().is_none_or(Lease::is_owner) {
             return Some(permit);
         }
-        // Ownership is uncertain. Free the permit for other queues while waiting for the lock's renewal.
+        // Free the permit for other queues while waiting for the lock's renewal.
         drop(permit);
         if !queue.lease.as_ref()?.confirm_owner().await {
             return None;

@@ -1,6 +1,6 @@
 //! `run_queue` is the task that manages one assigned queue. It locks the queue, reads its offset, consumes it, drains
-//! it, commits, and unlocks it. The member that gets the queue next reads the offset only after it has the lock, and so
-//! does not get the consumed messages again.
+//! it, commits, and unlocks it. The next owner reads the offset only after it has the lock, and so does not get the
+//! consumed messages again.
 //!
 //! Three cancellation tokens end the work step by step:
 //!
@@ -54,8 +54,7 @@ pub(super) struct QueueRunner {
     pub(super) stages: StageTrackers,
 }
 
-/// One tracker for each stage of a queue's lifecycle. Each counts the queues that have not completed its stage, so that
-/// the consumer can wait until none is left.
+/// Each tracker counts the queues that have not completed its stage, so that the consumer can wait until none is left.
 pub(super) struct StageTrackers {
     /// The first attempt to acquire the queue. The consumer's start waits briefly for this.
     pub(super) acquiring: TaskTracker,
@@ -150,8 +149,8 @@ impl QueueRunner {
         self.open(slot, start, continuity, lease)
     }
 
-    /// Waits for the queue's lock. An ordered consumer must not overlap with another owner, so it waits indefinitely.
-    /// For a concurrent consumer the lock only avoids duplicates, so it proceeds without the lock in two cases:
+    /// An ordered consumer must not overlap with another owner, so it waits indefinitely. For a concurrent consumer the
+    /// lock only avoids duplicates, so it proceeds without the lock in two cases:
     ///
     /// - The broker grants no locks (as on a slave), and `HANDOVER_TIME` is over.
     /// - The broker does not say whether the holder is alive, and the holder has had time to drain and hand over.
@@ -179,7 +178,7 @@ impl QueueRunner {
                 LockState::Unavailable(error) => (error, HANDOVER_TIME),
             };
             let is_held_by_other = matches!(error, Error::QueueLocked { .. });
-            // During a handover it is normal that another member holds the lock. Report it only after `HANDOVER_TIME`.
+            // During a handover it is normal that another member holds the lock.
             if !is_held_by_other || started.elapsed() >= HANDOVER_TIME {
                 slot.indicator.report_failure(&error);
             }
@@ -227,7 +226,7 @@ impl QueueRunner {
             tokens.acquiring = None;
             self.changed.notify_one();
             let end = self.consume(slot, &queue).await;
-            // `close` freezes the offset to commit. It returns `SeekingTo` if a seek has caused the drain.
+            // `close` freezes the offset to commit.
             let (EndReason::Drained, Phase::SeekingTo(offset)) = (&end, queue.close()) else {
                 break end;
             };
@@ -288,7 +287,6 @@ impl QueueRunner {
             }
         };
         let drained = async {
-            // Spawn the tasks once the consumer has started, unless the drain begins first.
             if queue
                 .draining
                 .run_until_cancelled(self.started.cancelled())
@@ -351,9 +349,8 @@ impl QueueRunner {
         let Membership {
             settings, stopping, ..
         } = &*self.membership;
-        // The limit for draining is normally the drain time. But if a rebalance has revoked the queue and the
-        // application has set no drain time, running handlers first get the full handler timeout. That extra wait ends
-        // as soon as the consumer stops.
+        // If a rebalance has revoked the queue and the application has set no drain time, running handlers first get
+        // the full handler timeout. This extra wait ends as soon as the consumer stops.
         let lets_handlers_finish =
             settings.drain.is_none() && self.handler.is_some() && slot.revoked.is_cancelled();
         if lets_handlers_finish {
@@ -366,7 +363,7 @@ impl QueueRunner {
 
     /// Waits for the queue's tasks, which include its handlers. If a rebalance takes the queue from a `PullConsumer`,
     /// also waits until the application has finished the messages that it holds. A seek or a stop skips that wait,
-    /// because those messages are usually held by the very task that is waiting in `seek` or `stop`.
+    /// because the task that called `seek` or `stop` usually holds those messages itself.
     async fn drain(&self, queue: &AssignedQueue) {
         queue.tasks.wait().await;
         let finished = async {

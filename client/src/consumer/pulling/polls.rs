@@ -2,8 +2,8 @@
 //! offsets be committed. A call of `commit` marks the batch. With automatic commit, `shutdown` and the next `poll` mark
 //! it too.
 //!
-//! The application may clone the consumer; each clone has a `Poller`, and all share one `PollState`. Batches are
-//! tracked for each clone, so that one worker's poll does not finish the messages that another is still processing.
+//! Each clone of the consumer has a `Poller`, and all share one `PollState`. Batches are tracked for each clone, so
+//! that one worker's poll does not finish the messages that another is still processing.
 //!
 //! A clone may be dropped with unfinished batches for two reasons:
 //!
@@ -32,7 +32,6 @@ pub(in crate::consumer) struct PollState {
     orphaned: Mutex<Option<OrphanedBatches>>,
 }
 
-/// The unfinished batches of a dropped clone that seems to have been a temporary one.
 struct OrphanedBatches {
     batches: Vec<Batch>,
     /// Pollers with this id or a higher one were created after the drop, and so may be the next temporary clone.
@@ -78,7 +77,7 @@ impl PollState {
     }
 }
 
-/// Tracks the polls of one `PullConsumer` clone. A new clone starts without messages.
+/// A new clone starts without messages.
 pub(in crate::consumer) struct Poller {
     pub(in crate::consumer) polls: Arc<PollState>,
     id: u64,
@@ -135,9 +134,6 @@ impl Poller {
 
     /// Finishes this clone's messages. A clone that has never polled is probably used only to commit or to shut down,
     /// so it finishes the messages of the other clones, provided that at most `max_others` live clones have polled.
-    ///
-    /// `commit` sets no limit. `shutdown` passes 1, because one of several workers may still be processing its
-    /// messages.
     pub(in crate::consumer) fn finish_own_or_others(&self, max_others: usize) {
         self.finish_own();
         let mut unfinished = self.polls.unfinished.lock();
@@ -174,9 +170,9 @@ impl Drop for Poller {
         if polls.assignment.membership().stopping.is_cancelled() {
             return;
         }
-        // The reason for the drop is unknown, so the clone counts as temporary only if three signs agree. No other live
-        // clone has polled, so this is no pool of workers. The thread is not panicking. And the application still holds
-        // all messages of the last poll.
+        // The reason for the drop is unknown, so the clone counts as temporary only if no other live clone has polled
+        // (as they would in a pool of workers), the thread is not panicking, and the application still holds all
+        // messages of the last poll.
         if unfinished.is_empty()
             && !std::thread::panicking()
             && last.messages.iter().all(Delivery::has_clone)
@@ -187,7 +183,6 @@ impl Drop for Poller {
                 first_new_id,
             });
         } else {
-            // The clone's task may have failed or been cancelled, so the messages may be unprocessed.
             polls.redeliver(batches);
         }
     }

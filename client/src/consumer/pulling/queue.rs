@@ -5,9 +5,8 @@
 //! `finish` marks them as consumed, or are offered again after `put_back`. The offset to commit (`committable`) never
 //! passes an unfinished message.
 //!
-//! Before the consumer gives up the queue, the queue *drains*: the messages in progress get time to finish. Then the
-//! queue's task (`run_queue`) calls `close`. A seek takes the same path: `request_seek` starts the drain, `close`
-//! returns the requested offset, and the task creates a new `AssignedQueue` at that offset.
+//! After the queue has drained, its task (`run_queue`) calls `close`. A seek takes the same path: `request_seek` starts
+//! the drain, `close` returns the requested offset, and the task creates a new `AssignedQueue` at that offset.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -45,7 +44,6 @@ pub(super) enum Phase {
 struct State {
     phase: Phase,
     messages: ProcessQueue<Delivery>,
-    /// The buffer's share of the consumer's memory budget.
     charge: MemoryCharge,
 }
 
@@ -61,7 +59,7 @@ pub(super) struct LastCommit {
 pub(in crate::consumer) struct AssignedQueue {
     pub(super) membership: Arc<Membership>,
     pub(in crate::consumer) queue: Arc<MessageQueue>,
-    /// The consumer's lock on the queue. `None` if the consumer does not share queues with its group.
+    /// `None` if the consumer does not share queues with its group.
     pub(super) lease: Option<Lease>,
     pub(super) continuity: Continuity,
     state: Mutex<State>,
@@ -73,7 +71,7 @@ pub(in crate::consumer) struct AssignedQueue {
     pub(super) room_freed: Notify,
     /// Cancelled when the drain begins.
     pub(super) draining: CancellationToken,
-    /// Cancels all tasks of the queue, also running handlers.
+    /// Cancels all tasks of the queue, including running handlers.
     pub(super) cancelled: CancellationToken,
     pub(super) tasks: TaskTracker,
     pub(super) last_pull_ms: AtomicI64,
@@ -149,7 +147,7 @@ impl AssignedQueue {
         self.with_buffer(|messages| messages.len() > messages.waiting_count())
     }
 
-    /// Adds pulled messages to the buffer. The next pull starts at offset `next`.
+    /// The next pull starts at offset `next`.
     pub(super) fn put(&self, messages: Vec<Delivery>, next: i64) {
         let state = &mut *self.state.lock();
         if state.phase != Phase::Open {
@@ -270,7 +268,6 @@ impl AssignedQueue {
         let Membership { group, health, .. } = &*self.membership;
         let from = self.with_buffer(ProcessQueue::next_offset);
         if to > from && to <= min_offset {
-            // The broker has deleted old messages. Those that were pulled before are still consumed.
             self.put(Vec::new(), to);
         } else if !self.request_seek(if to > from {
             to

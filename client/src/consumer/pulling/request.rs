@@ -1,8 +1,8 @@
 //! Sends one pull request (`PullAPIWrapper` of RocketMQ 4.9.8): to a filter server if the subscription has a
 //! WebAssembly filter, and otherwise to the master or a slave.
 //!
-//! The consumer's liveness monitor probes servers whose pulls stay unanswered. If it finds the server unresponsive and
-//! the route has another one, the pull ends with `TryAgain`, and the next pull goes to that other server.
+//! If the liveness monitor finds the server unresponsive and the route has another one, the pull ends with `TryAgain`,
+//! and the next pull goes to the other server.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,10 +44,8 @@ pub(super) struct Pull<'a> {
     pub(super) subscription: Option<&'a Arc<Subscription>>,
     /// The id of the master or slave that the last answer suggested pulling from.
     pub(super) broker_id: i64,
-    /// True for a `PullConsumer`, which has no handler.
     pub(super) is_polled: bool,
     pub(super) indicator: &'a HealthIndicator,
-    /// Remembers which filter servers have recently failed.
     pub(super) filter_servers: &'a FilterServers,
 }
 
@@ -87,10 +85,10 @@ impl Pull<'_> {
         };
         let pulled = if self.has_wasm_filter() {
             // `call` monitors only the filter server, which may still answer probes while the broker behind it hangs.
-            // So monitor the broker too. `broker_watch` only tells the monitor what to watch; no second pull is sent.
+            // So monitor the broker too. No second pull is sent for `broker_watch`.
             //
-            // `hold` is zero so that a successful probe of the broker does not mark the queue as healthy. A live broker
-            // does not show that the filter server has accepted this pull.
+            // `hold` is zero so that a successful probe of the broker does not mark the queue as healthy, because the
+            // filter server may still refuse this pull.
             let broker_watch = LongPoll {
                 hold: Duration::ZERO,
                 ..self.long_poll(broker.addr)
@@ -119,7 +117,6 @@ impl Pull<'_> {
         }
     }
 
-    /// Prefers the broker that the last answer suggested, unless it is unresponsive.
     fn choose_broker<'r>(&self, route: &'r Route) -> Option<PullTarget<'r>> {
         let liveness = &self.membership().liveness;
         let addrs = route.broker(&self.queue.queue.broker_name)?;
@@ -144,9 +141,8 @@ impl Pull<'_> {
         let subscription = self.subscription.map(Arc::as_ref);
         let has_wasm_filter = self.has_wasm_filter();
         let committable = self.queue.committable();
-        // A pull from the master also commits the offset, if the consumer has a handler and still owns the queue. A
-        // pull through a filter server never commits: that commit might arrive after a newer one that was sent
-        // directly.
+        // A pull through a filter server never commits, because that commit might arrive after a newer one that was
+        // sent directly.
         let commit = !self.is_polled
             && !broker.is_slave
             && !has_wasm_filter
@@ -197,7 +193,6 @@ impl Pull<'_> {
             .is_some_and(|route| predicate(&route))
     }
 
-    /// Abandons the pull if `addr` is unresponsive and `has_alternative` finds another server in the current route.
     async fn call(
         &self,
         addr: &str,
@@ -233,7 +228,6 @@ impl Pull<'_> {
             .collect()
     }
 
-    /// Sends the pull to one of the broker's filter servers, and uploads the filter if that server asks for it.
     async fn pull_through_filter_server(
         &self,
         route: &Route,

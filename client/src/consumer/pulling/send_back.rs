@@ -1,6 +1,6 @@
-//! Arranges the retry or dead-lettering of messages that a consumer has failed to process (`DefaultMQPushConsumerImpl`
-//! of RocketMQ 4.9.8). There are two ways. A *send-back* request asks the broker to requeue its stored record.
-//! Alternatively, the client sends a *copy* to the group's retry topic.
+//! Retries or dead-letters failed messages (`DefaultMQPushConsumerImpl` of RocketMQ 4.9.8) in one of two ways. A
+//! *send-back* request asks the broker to requeue its stored record. Alternatively, the client sends a *copy* to the
+//! group's retry topic.
 
 use std::time::Duration;
 
@@ -68,9 +68,8 @@ impl<'a> SendBack<'a> {
             .await
     }
 
-    /// Makes the message a dead letter. The broker's record does not count retries made within this process. If there
-    /// were any, this sends a copy with the true count. It uses a send-back if there were none, or if sending the copy
-    /// fails.
+    /// The broker's record does not count retries made within this process. If there were any, this first tries to send
+    /// a copy with the true count.
     pub(super) async fn dead_letter(&self, delivery: &Delivery) -> Result<()> {
         if delivery.local_retries > 0 && self.send_dead_letter(delivery).await.is_ok() {
             return Ok(());
@@ -87,7 +86,6 @@ impl<'a> SendBack<'a> {
             .await
     }
 
-    /// Sends a send-back request, which identifies the record by its commit-log offset.
     async fn request_send_back(&self, delivery: &Delivery, level: i32) -> Result<()> {
         let queue = delivery.queue();
         let addr = if queue.broker_name.is_empty() {
@@ -173,8 +171,8 @@ impl<'a> SendBack<'a> {
             properties,
             body: record.body_bytes(),
             unique_keys: delivery.id(),
-            // Only producers use this field, to check a level against the broker's highest. The copy's level is in its
-            // `DELAY` property, and needs no check, because the broker lowers a level that is too high.
+            // Only producers use this field, to check that the broker has the level. The copy's level is in its `DELAY`
+            // property, and needs no check, because the broker lowers a level that is too high.
             delay_level: 0,
             is_timed: delay_property.is_some_and(|(name, _)| name != property::DELAY),
             reconsume_times: delivery.attempts().saturating_add(1),

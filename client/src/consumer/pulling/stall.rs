@@ -11,7 +11,7 @@ use crate::consumer::status::ConsumerPart;
 use crate::error::Error;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// The shorter interval used once a stall is reported, so that the report is cleared promptly.
+/// Shorter, so that a reported stall is cleared promptly.
 const STALLED_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Never returns.
@@ -56,7 +56,6 @@ pub(super) async fn report_stalls(queue: &AssignedQueue, is_polled: bool) {
     }
 }
 
-/// Whether the queue's buffer has no further message to hand to the application, and no room to pull more.
 fn is_blocked(queue: &AssignedQueue) -> bool {
     let membership = &queue.membership;
     queue.with_buffer(|messages| {
