@@ -87,7 +87,7 @@ pub(super) async fn send(
     // Validate here, so that an invalid message does not fail its whole batch.
     shared.add_producer_properties(&mut message);
     message.check(shared.settings.max_message_size)?;
-    // Encode the properties only to check their length. The message id is not assigned yet, so use the longest possible
+    // Encode the properties only to check their length. The unique id is not assigned yet, so use the longest possible
     // placeholder.
     message.properties(&"0".repeat(MAX_ID_LEN))?;
     name::check_topic(&topic)?;
@@ -99,9 +99,8 @@ pub(super) async fn send(
         .clone();
     let (result_sender, receipt) = oneshot::channel();
     let enqueue = async {
-        // This fair lock keeps a topic's sends in order while they wait for a route or for capacity. Without
-        // `unconstrained`, a task that has used up tokio's cooperative budget would yield before queuing for the lock,
-        // and a later send could overtake it.
+        // Without `unconstrained`, a task that has used up tokio's cooperative budget would yield before it queues for
+        // the lock, and a later send could overtake it.
         let _guard = unconstrained(admission_lock.lock()).await;
         let queue = shared.queue_of_key(&topic, key).await?;
         let Ok(permit) = pending_queues.capacity.clone().acquire_owned().await else {
@@ -136,8 +135,7 @@ pub(super) async fn send(
     };
     let timeout_text =
         || "there was no route, or no batch was sent to make room for another message".to_owned();
-    // `acquire_within` serves only as a timeout here. The first `?` is for its error, and the second for the error of
-    // `enqueue`.
+    // `acquire_within` serves only as a timeout here.
     acquire_within(
         async { Ok(enqueue.await) },
         shared.settings.timeout,
@@ -156,8 +154,8 @@ async fn run_batch_sender(shared: Arc<ProducerState>, queue: MessageQueue) {
     } = &shared.pending_queues;
     let mut guard = RemoveOnDrop(&shared, Some(&queue));
     loop {
-        // `Ok` is a batch to send now. `Err` means "wait": it holds the remaining linger time, and the signal that a
-        // batch has become full.
+        // `Ok` is a batch to send now. `Err` holds what to wait for: the remaining linger time, or the signal that a
+        // batch is full.
         let next = {
             let mut by_queue = pending_by_queue.lock();
             let pending = by_queue
@@ -237,7 +235,7 @@ async fn send_batch(
         );
     }
     for (index, waiter) in waiters.into_iter().enumerate() {
-        // Ignore the error: the caller may have stopped waiting.
+        // The caller may have stopped waiting.
         let _ = waiter.result_sender.send(
             sent.as_ref()
                 .map(|receipt| receipt.receipt(index))
@@ -246,8 +244,7 @@ async fn send_batch(
     }
 }
 
-/// Fails the pending messages that have one of `keys`. Sending a message after a failed one with the same key would
-/// break that key's order.
+/// Sending a message after a failed one with the same key would break that key's order.
 fn fail_pending_with_keys(
     shared: &ProducerState,
     queue: &MessageQueue,

@@ -5,12 +5,10 @@
 //!
 //! Terms of this folder:
 //!
-//! - An in-flight *permit* is one of the producer's `max_in_flight` slots.
-//! - A broker counts as *hung* after a send to it has timed out, until it answers again.
 //! - An *unconfirmed* message was stored, but its flush or replication was not confirmed.
-//! - A topic with the attribute `dedup.window` *deduplicates*: a broker set drops a repeated message if that same set
-//!   has stored the first copy. The broker's answer then has *placements*, a comma-separated list that says where each
-//!   message is stored and whether it is a duplicate.
+//! - A topic with the attribute `dedup.window` *deduplicates*: a broker set drops a repeated message if it has stored
+//!   the first copy. The broker's answer then has *placements*, which say where each message is stored and whether it
+//!   is a duplicate.
 //! - A batch is *open* while it is being filled. Its first message waits for others for up to the *linger* time.
 
 mod batch;

@@ -1,4 +1,4 @@
-//! One-way sends, which the broker does not answer (`Producer::send_oneway`).
+//! One-way sends, which the broker does not answer.
 
 use minimq_protocol::body::MessageQueue;
 use tokio::time::Instant;
@@ -41,8 +41,7 @@ impl ProducerState {
                 .attempt_timeout(can_fail_over, timeout)
                 .min(remaining());
             let attempt = self.attempt_oneway(outgoing, queue, &addr);
-            // `run_step_with_timeout` reports a timeout as a failure to connect (`Error::Call`), so a timeout is
-            // retried too.
+            // `run_step_with_timeout` reports a timeout as `Error::Call`, so a timeout is retried too.
             match self
                 .run_step_with_timeout(attempt_timeout, queue, &addr, attempt)
                 .await

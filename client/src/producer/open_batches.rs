@@ -1,5 +1,4 @@
-//! The data structures of `Producer::send_batched`. A `Batch` is open while it collects messages. When it is full or
-//! due, it is sent as a `FullBatch`. The callers wait for its `BatchOutcome`.
+//! The data structures of `Producer::send_batched`. The module `batcher` describes their use.
 
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
@@ -23,7 +22,7 @@ pub(super) struct Batcher {
     pub(super) open: Mutex<OpenBatches>,
     /// Limits the number of messages in batches that are not sent yet.
     pub(super) capacity: Semaphore,
-    /// Notified when a batch is opened, to wake the background task that sends batches when they are due.
+    /// Wakes `send_due_batches` when a batch is opened.
     pub(super) opened: Notify,
     pub(super) buffer_pool: Mutex<Vec<BytesMut>>,
 }
@@ -40,8 +39,7 @@ pub(super) struct OpenBatches {
 pub(super) struct TopicBatches {
     /// Includes the client's namespace.
     pub(super) name: String,
-    /// The open batches. The first is for messages that do not wait for flush and replication, the second for those
-    /// that do.
+    /// The open batches, indexed by `waits_for_store`.
     pub(super) batches: [Option<Batch>; 2],
     /// The number of messages in the previous batch, indexed like `batches`. It sizes the next batch's allocations.
     pub(super) last_counts: [usize; 2],
@@ -72,16 +70,16 @@ pub(super) struct BatchOutcome {
     pub(super) wakers: Mutex<Vec<Option<Waker>>>,
 }
 
-/// The receipt of a whole batch, from which each message's own receipt is cut. Its ids are comma-separated lists, with
-/// one part for each message.
+/// The receipt of a whole batch, from which each message's own receipt is derived. Its ids are comma-separated lists,
+/// with one part for each message.
 pub(super) struct BatchReceipt {
     combined: SendReceipt,
     /// The end position of each id in `combined.id`. Empty for a single message.
     id_ends: Vec<usize>,
     /// The same for `combined.offset_id`.
     offset_id_ends: Vec<usize>,
-    /// The same for the placements, which give each message's queue and offset. The broker reports them only if it has
-    /// found a duplicate, since the offsets are then not consecutive.
+    /// The same for the placements. The broker reports them only if it has found a duplicate, since the offsets are
+    /// then not consecutive.
     placement_ends: Vec<usize>,
 }
 

@@ -4,7 +4,6 @@ use bytes::Bytes;
 use minimq_protocol::body::MessageQueue;
 use minimq_protocol::properties::PropertiesBuf;
 
-/// An encoded message or batch.
 #[derive(Debug, Default)]
 pub(crate) struct Outgoing {
     pub(crate) topic: String,

@@ -91,7 +91,7 @@ impl QueueSelector {
         if available.is_some() {
             return available;
         }
-        // Every other broker is being avoided, so fall back to one of the faster brokers.
+        // Every other broker is being avoided, so fall back to one of the faster ones.
         let least_bad = latencies.least_bad(now);
         next_suitable(queues, start, |queue| {
             Some(&queue.broker_name) == least_bad.as_ref()
@@ -146,7 +146,7 @@ fn next_suitable(
         .or_else(|| from.first())
 }
 
-/// For each broker its latency, and until when it is avoided.
+/// By broker: its latency, and until when it is avoided.
 #[derive(Debug, Default)]
 struct BrokerLatencies {
     brokers: HashMap<String, (Duration, Instant)>,

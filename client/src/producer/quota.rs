@@ -1,12 +1,12 @@
 //! When a broker refuses a send as over quota, the producer waits and sends it again.
 //!
-//! Refused sends enter a wait queue, and later sends queue behind them. The refusal says how long to wait. After that
-//! time, the oldest send is retried alone. Each answer that is not a refusal allows one more send in flight, like TCP's
-//! slow start, so the broker is not flooded with sends that it must refuse.
+//! Refused sends enter a wait queue, and later sends queue behind them. After the time that the refusal names, the
+//! oldest send is retried alone. Each answer that is not a refusal allows one more send in flight, as in TCP's slow
+//! start, so the broker is not flooded with sends that it must refuse.
 //!
 //! A send is *ordered* if the caller has chosen the message queue, directly or by a key. It always goes through a wait
-//! queue, so that it keeps its place. An ordered send that starts while another is in flight carries the request flag
-//! `FLAG_FOLLOWS`. The flag tells the broker not to store this send if it has refused the earlier one.
+//! queue, so that it keeps its place. An ordered send that starts while another is in flight carries `FLAG_FOLLOWS`,
+//! which tells the broker not to store it if the earlier send was refused.
 
 use std::time::Duration;
 
@@ -40,7 +40,7 @@ fn retry_after(answer: &Command) -> Option<Duration> {
 
 impl ProducerState {
     /// Repeats the request after each quota refusal. If the quota still refuses shortly before `deadline`, returns the
-    /// last refusal as an `Ok` answer. `attempt_timeout` limits each single request.
+    /// last refusal as an `Ok` answer.
     pub(super) async fn call_within_quota(
         &self,
         addr: &str,

@@ -1,4 +1,4 @@
-//! The wait queues for sends that a quota has refused. A refusal *throttles* a wait queue: it then allows only a
+//! The wait queues for sends that a quota has refused. A refusal *throttles* a wait queue, which then allows only a
 //! limited number of sends in flight, its *window*.
 //!
 //! A send gets a `QuotaWaiter`, whose ticket number fixes its position in the wait queue, and goes through these steps:
@@ -51,9 +51,9 @@ pub(super) struct WaitQueue {
 pub(super) struct Throttle {
     refusal: Command,
     until: Instant,
-    /// How many sends may be in flight. A refusal sets this to 0. No send then starts until those in flight are
-    /// answered, because they may be refused too, and must then be retried before the newer ones. The first send to
-    /// resume sets the window to 1.
+    /// How many sends may be in flight. A refusal sets this to 0, so no send starts until those in flight are answered.
+    /// They may be refused too, and must then be retried before the newer sends. The first send to resume sets the
+    /// window to 1.
     window: usize,
 }
 
@@ -162,7 +162,7 @@ impl QuotaWaiter<'_> {
         wake.clone()
     }
 
-    /// The first poll of the given future writes the request, and the next waiting send may then proceed.
+    /// Lets the next waiting send proceed after the first poll of `call`, which writes the request.
     pub(super) async fn call<T>(&self, call: impl Future<Output = T>) -> T {
         let mut call = pin!(call);
         // Only a send that has had to wait is listed in `waiting`.

@@ -11,8 +11,8 @@ use crate::core::header_of;
 use crate::error::{Error, Result};
 use crate::settings::Settings;
 
-/// If the topic already had a message of the send, the broker answers with *placements*: a comma-separated list with
-/// `QUEUE:OFFSET` for each new message, and `QUEUE:OFFSET:FIRST_KEY` for each duplicate.
+/// If the send has duplicates, the broker answers with placements: a comma-separated list with `QUEUE:OFFSET` for each
+/// new message, and `QUEUE:OFFSET:FIRST_KEY` for each duplicate.
 ///
 /// A new field for them would break programs that construct or destructure a `SendReceipt`. So they are packed into
 /// `transaction_id`, as `repeats=PLACEMENTS ID`. `ID` is the broker's transaction id or recall handle, if any.
@@ -39,8 +39,7 @@ pub struct SendReceipt {
     /// The unique id that this client assigned, or for a duplicate the id of the first copy. For a batch, the ids are
     /// joined by `,`.
     pub id: String,
-    /// The id that the broker assigned, made of its address and the commit-log offset. For a batch, the ids are joined
-    /// by `,`.
+    /// The offset id that the broker assigned. For a batch, the ids are joined by `,`.
     pub offset_id: String,
     /// The queue.
     pub queue: MessageQueue,
@@ -53,8 +52,8 @@ pub struct SendReceipt {
 }
 
 impl SendReceipt {
-    /// The handle with which a timed message can be [recalled](crate::Producer::recall), that is, cancelled before its
-    /// delivery. `None` if the message is not scheduled for later delivery.
+    /// The handle with which a timed message can be [recalled](crate::Producer::recall). `None` if the message is not
+    /// scheduled for later delivery.
     pub fn recall_handle(&self) -> Option<&str> {
         let handle = self.broker_transaction_id();
         handle.filter(|handle| handle.parse::<RecallHandle>().is_ok())

@@ -97,8 +97,8 @@ async fn register_for_replies(
         }
     }
     // A hung broker never answers its heartbeat, so wait only a sixth of the timeout here. The request and the reply
-    // need the rest: each may wait a third of the timeout at that broker before it fails over. The heartbeats continue
-    // in the background.
+    // need the rest, because each may wait a third of the timeout at that broker before it fails over. The heartbeats
+    // continue in the background.
     let _ = tokio::time::timeout(timeout / 6, core.heartbeat_without_uploads()).await;
     shared.request_topics.insert(topic.to_owned());
     Ok(())

@@ -1,5 +1,5 @@
-//! The producer's general send path: encodes a message, chooses a queue, and retries or fails over until the message is
-//! stored or the deadline passes.
+//! The slow path of a send: encodes a message, chooses a queue, and retries or fails over until the message is stored
+//! or the deadline passes.
 //!
 //! A send takes an in-flight permit, makes a first `attempt`, and passes the result to `retry_until_done`. Its
 //! `SendTarget` decides where a retry goes:
@@ -39,7 +39,6 @@ use crate::message::Message;
 use crate::panics;
 use crate::route::Route;
 
-/// The first backoff between attempts. It doubles up to `MAX_BACKOFF`.
 pub(super) const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
 const MAX_BACKOFF: Duration = Duration::from_millis(150);
 /// Between attempts, a route is fetched again if it is older than this.
@@ -76,7 +75,6 @@ impl Outgoing {
                 .compression
                 .compress(&body, settings.compression_level)
             {
-                // Compression is used only if it makes the body smaller.
                 Ok(compressed) if compressed.len() < body.len() => {
                     body = compressed.into();
                     sys_flag |= sys_flag::message::COMPRESSED | settings.compression.sys_flag();
@@ -152,7 +150,6 @@ pub(super) struct SendAttempts {
 }
 
 impl ProducerState {
-    /// Sends until the message is stored, must not be sent again, or the time is over.
     pub(crate) async fn send(
         &self,
         outgoing: &Outgoing,
@@ -250,8 +247,8 @@ impl ProducerState {
                 _ => attempts.backoff,
             };
             if !may_retry || Instant::now() + backoff >= attempts.deadline {
-                // If the last error implies that nothing was stored, return `maybe_stored_error` instead. Otherwise the
-                // caller would assume that resending creates no duplicate.
+                // If the last error implies that nothing was stored, prefer `maybe_stored_error`. Otherwise the caller
+                // would assume that resending creates no duplicate.
                 let error = maybe_stored_error
                     .filter(|_| error.never_sent() || is_over_quota(&error))
                     .unwrap_or(error);
@@ -304,8 +301,8 @@ impl ProducerState {
             attempts.maybe_stored_in =
                 broker.map(|broker| MessageQueue::new(topic, &**broker, attempts.queue_id));
         }
-        // Pinning is pointless if the error allows no retry. But `may_retry` says no for a fixed queue until the send
-        // is pinned, so call it as if the target were `Any`.
+        // Pinning is pointless if the error allows no retry. `may_retry` is false for a fixed queue until the send is
+        // pinned, so call it as if the target were `Any`.
         let may_pin = attempts.maybe_stored_in.is_some()
             && !attempts.pinned_to_queue
             && self.may_retry(error, &SendTarget::Any, attempts);
@@ -321,14 +318,12 @@ impl ProducerState {
         }
     }
 
-    /// Two kinds of error are retried until the deadline: a refusal during a change of master, and a retryable error
-    /// that came before the request was sent. Other errors are retried only up to the retry limit.
+    /// A refusal during a change of master, and a retryable error from before the request was sent, are retried until
+    /// the deadline. Other errors are retried only up to the retry limit.
     fn may_retry(&self, error: &Error, target: &SendTarget<'_>, attempts: &SendAttempts) -> bool {
         if Instant::now() >= attempts.deadline {
             return false;
         }
-        // A send to a fixed queue is not repeated after it may have reached the broker, unless that broker
-        // deduplicates.
         let retry_may_duplicate =
             matches!(target, SendTarget::Queue(_)) && !attempts.pinned_to_queue;
         match error {
@@ -432,8 +427,8 @@ impl ProducerState {
         self.evaluate_attempt(&addr, result, attempts, may_resend_unconfirmed)
     }
 
-    /// The queue that deduplication demands, if any. A pinned send keeps its queue. A message with a `DEDUP_ID` goes to
-    /// the broker set that is responsible for that id (see `dedup`).
+    /// The queue that deduplication demands, if any: that of a pinned send, or one in the home set of the message's
+    /// `DEDUP_ID` (see `dedup`).
     async fn required_queue(
         &self,
         route: &Route,
@@ -448,7 +443,7 @@ impl ProducerState {
         }
     }
 
-    /// If the master is hung, refreshes the route first, since the master may have been replaced.
+    /// If the master is hung, refreshes the route first, since it may name a new master.
     async fn master_address(
         &self,
         route: &Route,
@@ -548,7 +543,7 @@ impl ProducerState {
         }
     }
 
-    /// Returns the topic's route, and adds the topic to those whose routes are refreshed regularly.
+    /// Also adds the topic to those whose routes are refreshed regularly.
     pub(super) async fn route(&self, topic: &str) -> Result<Arc<Route>> {
         if !self.topics.contains_key(topic) {
             self.topics.insert(topic.to_owned(), ());
@@ -558,7 +553,6 @@ impl ProducerState {
             .await
     }
 
-    /// Like `route`, but a lookup fails at `deadline`.
     pub(super) async fn route_with_deadline(
         &self,
         topic: &str,
@@ -630,7 +624,7 @@ impl ProducerState {
     }
 }
 
-/// Waits up to `timeout` for `permit`. `what` gives the text of the timeout error.
+/// `what` gives the text of the timeout error.
 pub(super) async fn acquire_within<P>(
     permit: impl Future<Output = std::result::Result<P, AcquireError>>,
     timeout: Duration,
@@ -644,7 +638,7 @@ pub(super) async fn acquire_within<P>(
     let permit = tokio::time::timeout(timeout, permit).await;
     let permit = permit.map_err(|_| timeout_error())?;
     let permit = permit.map_err(|_| Error::Closed)?;
-    // Fail if the permit came so late that there would be no time to wait for the answer.
+    // The permit may have come too late to leave time for an answer.
     if started.elapsed() + MIN_REMAINING_TIME >= timeout {
         return Err(timeout_error());
     }

@@ -1,4 +1,5 @@
-//! The internal state of a `Producer`. The sibling modules implement the different kinds of send as methods on it.
+//! The state that the clones of a `Producer` and its tasks share. The sibling modules implement the different kinds of
+//! send as methods on it.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -22,7 +23,6 @@ use crate::shutdown::Shutdown;
 use crate::stats::SendCounters;
 use crate::trace::Tracer;
 
-/// The state that the clones of a producer and its tasks share.
 pub(crate) struct ProducerState {
     pub(crate) core: Arc<Core>,
     pub(crate) group: String,
@@ -38,7 +38,7 @@ pub(crate) struct ProducerState {
     pub(super) request_topics: DashSet<String>,
     /// By topic: the queues and connections that `fast_path` uses.
     pub(super) destinations: DashMap<String, Arc<Destinations>>,
-    /// By broker address: the highest delay level that the broker supports. Filled on demand.
+    /// By broker address: the highest delay level that the broker supports.
     pub(super) delay_levels: DashMap<String, i32>,
     /// By topic: the queues among which keyed sends choose, if `strict_order` is set.
     pub(super) strict_order_queues: DashMap<String, StrictOrderQueues>,
@@ -49,9 +49,7 @@ pub(crate) struct ProducerState {
     pub(super) shutdown: Shutdown,
     /// The buffers of `send_batched`. `None` if automatic batching is off.
     pub(super) batcher: Option<Batcher>,
-    /// The messages of `send_keyed_batched` that are not sent yet.
     pub(super) pending_queues: PendingQueues,
-    /// The sends that wait because a broker's quota is exceeded.
     pub(super) quota_wait_queues: QuotaWaitQueues,
     pub(super) send_counters: SendCounters,
     /// Cancelled when the producer shuts down, which flushes incomplete batches at once.

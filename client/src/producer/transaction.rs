@@ -25,8 +25,7 @@ use crate::panics::panic_text;
 
 const CHECK_REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// An open transaction, whose half message is stored. If this value is dropped without a commit or rollback, the broker
-/// will ask the checker.
+/// An open transaction. If it is dropped without a commit or rollback, the broker will ask the checker.
 #[must_use = "the broker asks about a transaction that is neither committed nor rolled back"]
 pub struct Transaction {
     shared: Arc<ProducerState>,
@@ -108,7 +107,7 @@ impl std::fmt::Debug for Transaction {
     }
 }
 
-/// Sends the half message. Its delay level, if it has one, is ignored.
+/// Sends the half message, ignoring its delay level.
 pub(super) async fn begin(shared: &Arc<ProducerState>, message: Message) -> Result<Transaction> {
     if shared.transaction_checker.is_none() {
         return Err(Error::invalid(
@@ -160,7 +159,6 @@ pub(super) fn check(shared: &ProducerState, addr: String, check: Command) {
             let delivery = Delivery::new(&core.settings, view, None, 0, 0)
                 .map_err(|e| Error::bad_answer(&addr, e))?;
             let (id, checked_message) = (delivery.id(), delivery.clone());
-            // A panic counts as "unknown", and the broker will ask again.
             let checking = AssertUnwindSafe(async { checker(delivery).await });
             let (state, remark) = match checking.catch_unwind().await {
                 Ok(state) => (state, None),
