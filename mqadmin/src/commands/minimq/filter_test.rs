@@ -117,7 +117,7 @@ struct FilterRun {
 const KEPT: &str = "kept";
 
 impl FilterRun {
-    /// `file_or_name` is a path if that file exists or if it contains `.` or `/`; otherwise it names a deployed filter.
+    /// `file_or_name` is a path or the name of a deployed filter.
     async fn load(
         cx: &Context,
         args: &FilterTestArgs,
@@ -350,7 +350,7 @@ async fn test(cx: &Context, args: &FilterTestArgs) -> Outcome {
         }),
         None => None,
     };
-    // Runs both filters on a message, and returns whether the tested filter keeps it.
+    // Returns whether the tested filter keeps the message.
     let mut evaluate_and_compare =
         |tested: &mut FilterRun, message_label: &dyn Fn() -> String, record: &MessageView| {
             let verdict = tested.evaluate(message_label, record);
@@ -415,7 +415,7 @@ async fn test(cx: &Context, args: &FilterTestArgs) -> Outcome {
     Ok(results_report(tested, comparison, kept_json, lines))
 }
 
-/// `kept_json` and `lines` have the kept messages that `--print` asks for.
+/// `kept_json` and `lines` hold the kept messages if `--print` is given.
 fn results_report(
     mut tested: FilterRun,
     comparison: Option<Comparison>,

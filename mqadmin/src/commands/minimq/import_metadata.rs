@@ -87,9 +87,9 @@ fn read_metadata_file(path: &str) -> Result<Metadata, Failure> {
         .filter(|(key, _)| !is_built_in(key))
         .map(|(key, mut group)| {
             Arc::make_mut(&mut group.base).group_name = key;
-            // RocketMQ 5's mqadmin exports the default retry policy for every group. Drop it, because the import fails
-            // if a broker ignores a policy, as 4.x brokers do. Keep a policy with exponential settings but no type, so
-            // that the user is warned of it.
+            // RocketMQ 5's mqadmin exports the default retry policy for every group. Drop it, because a 4.x broker
+            // ignores policies, and an ignored policy fails the import. Keep a policy with exponential settings but no
+            // type, so that the user is warned of it.
             let policy = &mut group.extras.group_retry_policy;
             policy.take_if(|policy| {
                 policy.customized.is_none()
@@ -114,8 +114,7 @@ fn divide_rounding_up(queues: &mut i32, masters: usize) {
     }
 }
 
-/// Checks the risks of importing `topic`. `sets` are the sets that get the topic: their names with a catalog, and their
-/// masters' addresses without one.
+/// `sets` are the sets that get the topic: their names with a catalog, and their masters' addresses without one.
 async fn check_risks(
     cx: &Context,
     catalog: Option<&CatalogView>,
@@ -186,8 +185,8 @@ fn divide_queue_counts(topics: &mut [FullTopic], groups: &mut [FullGroup], set_c
     }
 }
 
-/// Sends all topics and then all groups to one master. Returns an error line for each refused entry. A refusal does not
-/// stop the import.
+/// Sends the topics and groups to one master. Continues after a refusal, and returns an error line for each refused
+/// entry.
 async fn import_at(
     cx: &Context,
     addr: &str,

@@ -1,4 +1,4 @@
-//! Implements the option `--last N`: finds the newest N matching messages across all queues of a topic.
+//! `--last N`: finds the newest N matching messages across all queues of a topic.
 
 use minimq_client::Delivery;
 
@@ -8,7 +8,7 @@ use crate::options::values::check_range;
 use crate::queries::search::{Found, Search, readable_queues};
 use crate::queries::selection::Selection;
 
-/// Upper limit of `--last`, because the messages are sorted in memory.
+/// A limit is needed because the messages are sorted in memory.
 const MAX_LAST: usize = 10_000;
 
 pub(super) async fn newest(
@@ -19,7 +19,6 @@ pub(super) async fn newest(
 ) -> Result<Found<Delivery>, Failure> {
     let max_matches =
         check_range(count, &(1..=MAX_LAST)).map_err(|error| error.for_option("--last"))?;
-    // A search goes from new to old. It ends after `max` matches, or after examining `limit` messages.
     let search = Search {
         queues: &readable_queues(cx, topic).await?,
         selection,

@@ -1,5 +1,4 @@
-//! List commands that Apache RocketMQ's mqadmin lacks: the key-value pairs of a name server namespace, consumer groups,
-//! and ACL accounts.
+//! `kvList`, `groupList` and `aclList`, which list a name server's key-value pairs, consumer groups and ACL accounts.
 
 use std::time::Duration;
 

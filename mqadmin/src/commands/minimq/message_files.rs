@@ -1,5 +1,4 @@
-//! Reads files of messages, with one JSON object on each line. mqadmin's `consume` writes such files; `send` and
-//! `filterTest` read them.
+//! Reads files of messages with one JSON object on each line, as `mqadmin consume` writes them.
 
 use std::io::{BufRead, Cursor, Read};
 
@@ -109,8 +108,8 @@ impl Lines {
                 )));
             }
             line.pop_if(|last| *last == b'\r');
-            // If the whole input is one line that contains carriage returns, those are its line endings, as in some
-            // spreadsheet exports on Macs. Split the text at them, and start again.
+            // If the whole input is one line that contains carriage returns, treat them as line endings. Some
+            // spreadsheets on Macs export such files.
             if !has_newline && self.number == 1 && line.contains(&b'\r') {
                 let lines = line.split(|byte| *byte == b'\r').collect::<Vec<_>>();
                 self.input = Box::new(Cursor::new(lines.join(&b'\n')));
@@ -125,8 +124,6 @@ impl Lines {
 }
 
 impl MessageSpec {
-    /// Parses a line of JSON: `body` (text) or `bodyHex`, and optionally `topic`, `tags`, `keys`, `properties`,
-    /// `flag`.
     pub(crate) fn parse_json(line: &[u8]) -> Result<Self, String> {
         let line = std::str::from_utf8(line)
             .map_err(|_| "it is not UTF-8: save the file as UTF-8".to_owned())?;
@@ -264,7 +261,6 @@ fn integer_field<T: TryFrom<i64>>(field: &str, value: Option<i64>) -> Result<T, 
     number.ok_or_else(|| format!("{field} must be a whole number"))
 }
 
-/// Several keys are given as a list, or as a text with blanks between them.
 fn keys_field(field: &str, value: &Value) -> Result<Vec<String>, String> {
     let keys = match value {
         Value::String(text) => Some(words(text)),

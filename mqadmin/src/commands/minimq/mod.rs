@@ -1,5 +1,4 @@
-//! The flat commands that mini-MQ adds to those of Apache RocketMQ. `nouns` gives many of them a two-word alias, such
-//! as `topic produce` for `send`.
+//! The flat commands that mini-MQ adds to those of Apache RocketMQ.
 
 pub(crate) mod archive_files;
 pub(crate) mod backup;

@@ -108,8 +108,7 @@ pub(crate) fn offset_change_report(position: &Position<'_>, change: &OffsetChang
         "from": from, "to": to, "online": position.has_members, "id": id,
     });
     let effect = match position.has_members {
-        // In receive mode (`uses_pop`), the broker keeps the group's position, so no member has to learn the new
-        // offset.
+        // In receive mode, the broker keeps the group's position, so no member has to learn the new offset.
         true if position.uses_pop => "Its members follow at once.",
         true => "Its member may take 10 s to follow.",
         false => "No member is connected.",

@@ -1,5 +1,5 @@
 //! `quotaStatus` lists the rate limits of topics, groups and accounts with their usage, and `updateAccountQuota`
-//! changes those of an account. The quotas of topics and groups are changed with `updateTopic` and `updateSubGroup`.
+//! changes those of an account.
 
 use clap::Args;
 use minimq_protocol::body::attribute_changes;
@@ -89,8 +89,7 @@ async fn status(cx: &Context, args: &QuotaStatusArgs) -> Outcome {
         quotas_at(cx, &args.target.members(cx).await?, &registered).await?
     } else {
         let cluster = args.target.cluster.as_deref();
-        // The result is unused. `masters` also reports each set that has no master, which tells the user that the list
-        // is incomplete.
+        // Called only to report each set without a master, so that the user knows that the list is incomplete.
         cx.masters(cluster).await?;
         let registered = cx.list_brokers(cluster).await?;
         let addrs: Vec<String> = registered

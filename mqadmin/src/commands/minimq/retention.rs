@@ -1,5 +1,5 @@
-//! `purgeTopic`, and the commands for a broker's *archive*: a folder or S3 bucket that keeps messages longer than the
-//! log, in objects called *segments*. An *orphan* is an object there that the broker does not use.
+//! `purgeTopic`, and the commands for a broker's archive. The archive keeps messages in objects called *segments*. An
+//! *orphan* is an object there that the broker does not use.
 
 use clap::Args;
 use minimq_protocol::body::{ArchiveOrphans, ArchiveStatus, TopicRetention};
@@ -364,10 +364,7 @@ async fn verify(cx: &Context, args: &ArchivesArgs) -> Outcome {
     Ok(report.with_json(json.into()).with_failures(failures))
 }
 
-/// Makes the broker its archive's *owner*, the only one that may write there, as is needed after a restore.
-///
-/// The answer counts segments. `added` ones were newly found, and `dropped` ones are missing. `abandoned` ones are not
-/// served: the former owner wrote them after the last one that this broker knows.
+/// Makes the broker its archive's *owner*, the only broker that may write there. This is needed after a restore.
 async fn adopt(cx: &Context, args: &MasterArgs) -> Outcome {
     let addr = cx.broker_addr(&args.broker).await?;
     let adopted = cx.admin.adopt_archive(&addr).await?;
