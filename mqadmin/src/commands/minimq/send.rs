@@ -27,7 +27,6 @@ use crate::queries::brokers::config;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
 const MAX_REPORTED_IDS: usize = 1000;
-/// The number of delay levels that a broker has by default.
 const DEFAULT_DELAY_LEVELS: i32 = 18;
 const DEFAULT_BODY_SIZE: usize = 1024;
 /// The default of a broker's `maxMessageSize`.
@@ -115,7 +114,7 @@ fn message_source(args: &SendArgs) -> Result<Source, Failure> {
     })
 }
 
-/// A random body. Producers compress large bodies, so a repeated letter would inflate the benchmark's results.
+/// Producers compress large bodies, so a repeated letter would inflate the benchmark's results.
 fn random_text(len: usize) -> String {
     let random = RandomState::new();
     String::from_iter((0..len).map(|index| char::from(b'!' + (random.hash_one(index) % 94) as u8)))
@@ -361,8 +360,7 @@ async fn dry_run_report(mut messages: Messages, topic: &str) -> Outcome {
     Ok(Report::new(json!({ "dryRun": true, "messages": count, "bytes": bytes })).line(line))
 }
 
-/// Sends messages as soon as they are read, in chunks of up to `MAX_CHUNK_MESSAGES`. Messages read before a signal or
-/// an invalid line are still sent.
+/// Sends messages as soon as they are read. Messages read before a signal or an invalid line are still sent.
 async fn send_all(
     input: Input,
     mut sender: TopicSender<'_>,
@@ -417,7 +415,6 @@ struct SendSummary {
     unconfirmed: u64,
     failed: u64,
     ids: Vec<String>,
-    /// The handles with which timed messages can be cancelled.
     recall_handles: Vec<String>,
     last_error: Option<Error>,
     /// Why the input was not read to its end.

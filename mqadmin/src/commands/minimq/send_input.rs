@@ -37,7 +37,7 @@ pub(super) enum Framing {
 }
 
 pub(super) enum Source {
-    /// Bodies from the command line, repeated in a cycle until `count` messages are sent.
+    /// The bodies are repeated in a cycle until `count` messages are sent.
     Arguments { bodies: Vec<String>, count: usize },
     File {
         path: String,

@@ -21,8 +21,8 @@ pub(crate) struct MessageOrigin {
 }
 
 impl MessageOrigin {
-    /// Chooses the queue to send to: the one with the source queue's broker and id. If the topic has no such queue, a
-    /// hash of that broker and id picks one. `None` if the source queue is unknown.
+    /// The queue with the same broker and id as the source queue. If the topic has no such queue, a hash of the broker
+    /// and id picks one. `None` if the source queue is unknown.
     fn target_queue<'q>(&self, queues: &'q [MessageQueue]) -> Option<&'q MessageQueue> {
         let (broker, id) = (self.broker.as_deref().unwrap_or_default(), self.queue_id?);
         let same = queues
@@ -36,11 +36,11 @@ impl MessageOrigin {
 pub(crate) struct TopicSender<'g> {
     pub(crate) cx: &'g Context,
     pub(crate) producer: &'g Producer,
-    /// If set, all messages go to this queue.
     pub(crate) fixed_queue: Option<MessageQueue>,
     /// The topic's queues. They are looked up only once, so that each source queue keeps the same target queue.
     pub(crate) queues: Option<Vec<MessageQueue>>,
-    /// Queues in which a send has failed. They get no more messages, because those would overtake the failed one.
+    /// Queues in which a send has failed. They get no more messages, because a later message would overtake the failed
+    /// one.
     pub(crate) failed_queues: BTreeSet<MessageQueue>,
     pub(super) speed: &'g RefCell<SendSpeed>,
 }

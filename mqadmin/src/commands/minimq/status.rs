@@ -66,7 +66,6 @@ struct TopArgs {
     count: usize,
 }
 
-/// A column without a heading appears only in JSON, and one without a JSON key only in text.
 pub(crate) const BROKER_COLUMNS: &[Column<BrokerState>] = &[
     ("#Cluster", "cluster", |row| {
         plain_cell(&*row.address.cluster)
@@ -106,7 +105,7 @@ pub(crate) const BROKER_COLUMNS: &[Column<BrokerState>] = &[
     }),
 ];
 
-/// Omits the last column, the replication lag, if there are no slaves. Omits `#Behind` in plain mode.
+/// The last column is the replication lag.
 fn broker_columns(brokers: &[BrokerState]) -> Vec<Column<BrokerState>> {
     let has_slaves = brokers.iter().any(|broker| broker.address.id != 0);
     let mut columns = BROKER_COLUMNS[..BROKER_COLUMNS.len() - usize::from(!has_slaves)].to_vec();
@@ -114,7 +113,6 @@ fn broker_columns(brokers: &[BrokerState]) -> Vec<Column<BrokerState>> {
     columns
 }
 
-/// The columns that `screen_columns` may drop on a narrow terminal.
 pub(crate) const DROPPABLE_BROKER_COLUMNS: &[&str] = &["#Cluster", "#Behind", "#Version"];
 
 /// The `count` groups that lag most, and error lines for what could not be read.
@@ -158,7 +156,7 @@ const GROUP_COLUMNS: &[Column<GroupProgress>] = &[
     ("", "queues", |row| plain_cell(json!(row.queues))),
 ];
 
-/// Adds the lag time only on a terminal, because scripts rely on the columns of piped output.
+/// Adds the lag time only in plain mode, because scripts rely on the columns of other output.
 fn group_columns() -> Vec<Column<GroupProgress>> {
     let mut columns = GROUP_COLUMNS.to_vec();
     if dialect::is_plain_mode() {

@@ -132,7 +132,6 @@ fn update_progress_bar(bar: &ProgressBar, progress: RecoveryProgress) {
 fn verify(store: &Store) -> Outcome {
     let reader = open(store)?;
     let bar = byte_progress_bar();
-    // The journal is part of the commit log, so `verify_and_show` passes each record that it reads to `journal`.
     let mut journal = JournalCheck::new(Path::new(&store.dir)).map_err(store_failure)?;
     let report = verify_and_show(
         &reader,
@@ -223,7 +222,6 @@ fn verify(store: &Store) -> Outcome {
     Ok(out.with_failure(text::count(damage_total, "finding")))
 }
 
-/// Adds a line each on the log, the queues and the index.
 fn with_summary(out: Report, report: &VerifyReport) -> Report {
     let end = report.log.end.get();
     let length = u64::try_from(end - report.log_min.get()).unwrap_or(0);

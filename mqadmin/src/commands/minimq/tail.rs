@@ -53,7 +53,8 @@ struct TailArgs {
 }
 
 /// Whether retrying cannot help. A refusal without a kind means that the request itself is wrong, as with a syntax
-/// error in the expression. A fence stays until an operator lifts it. Other states, such as a role change, pass.
+/// error in the expression. A fence stays until an operator lifts it. Other causes, such as a role change, are
+/// temporary.
 fn is_permanent(error: &Error) -> bool {
     matches!(error, Error::Refused { .. })
         && matches!(error.refusal_kind(), None | Some(RefusalKind::Fenced))

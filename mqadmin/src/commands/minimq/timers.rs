@@ -14,7 +14,7 @@ use crate::queries::timers::fetch_timed_messages;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
 const MAX_LISTED: usize = 100_000;
-/// Maximum number of messages that one command recalls by key. If more wait, the user must repeat the command.
+/// Maximum number of messages that one command recalls by key.
 const MAX_RECALLED: usize = 1000;
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[

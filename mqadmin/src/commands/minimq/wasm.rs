@@ -1,5 +1,4 @@
-//! Compiles and runs a WebAssembly message filter inside mqadmin, for commands such as `filterTest` and `tail --wasm`.
-//! The Cargo feature `filters` adds the compiler; without it, compiling fails with an error that says so.
+//! Compiles and runs a WebAssembly message filter inside mqadmin. This needs the Cargo feature `filters`.
 
 use bytes::Bytes;
 use minimq_common::user_text;
@@ -18,7 +17,7 @@ pub(crate) struct LogLine {
     pub(super) text: String,
 }
 
-/// A filter's hash and size, and what was observed in its runs so far. A `--where` expression has only hash and size.
+/// A `--where` expression has only a hash and a size.
 #[derive(Default)]
 pub(crate) struct Summary {
     /// SHA-256 in hexadecimal.
@@ -74,7 +73,6 @@ mod engine {
     pub(crate) struct LocalFilter {
         filter: Arc<Filter>,
         context: FilterContext,
-        /// The filter's parameters, once `observed_with` has set them.
         deployment: Option<Arc<Deployment>>,
         observer: Arc<Observer>,
         instance: Option<Instance>,

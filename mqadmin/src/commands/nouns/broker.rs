@@ -1,4 +1,4 @@
-//! The verbs of `mqadmin broker`, which show and change one broker or one broker set.
+//! The verbs of `mqadmin broker`.
 
 use clap::Args;
 use serde_json::json;
@@ -109,7 +109,6 @@ async fn describe(cx: &Context, args: &DescribeArgs) -> Outcome {
     });
     let table = members_table(&members).lines(members.iter().filter_map(BrokerState::notice));
     let mut sections = vec![("members", table)];
-    // The master has broker id 0.
     if let Some(master) = members.iter().find(|member| member.address.id == 0) {
         sections.extend(scaling::describe_set(cx, &master.address).await);
     }
