@@ -64,7 +64,7 @@ pub(crate) struct ActiveFilter {
     slot: InstanceSlot,
     statistics: Mutex<Statistics>,
     back_off: Mutex<BackOff>,
-    /// The last failure in each queue, by queue id.
+    /// By queue id.
     failed_messages: Mutex<HashMap<i32, FailedMessage>>,
     fast_streak: AtomicU32,
     /// Measured in the last batch.
@@ -89,7 +89,7 @@ impl ActiveFilter {
         }
     }
 
-    /// A copy for a test run, with its own instance, statistics and backoff.
+    /// The copy has its own instance, statistics and backoff.
     pub(crate) fn clone_for_test_run(&self) -> Self {
         Self {
             deployment: self.deployment.clone(),
@@ -105,8 +105,7 @@ impl ActiveFilter {
         &self.slot
     }
 
-    /// Prepares the filter for a batch. A module reuses the instance in `slot`, unless that instance is missing or
-    /// spent. `limit` overrides the engine's time limit for a message.
+    /// Prepares the filter for a batch. `limit` overrides the engine's time limit for a message.
     pub(crate) fn evaluator<'s>(
         &'s self,
         slot: &'s mut Option<Instance>,
@@ -116,7 +115,7 @@ impl ActiveFilter {
             FilterCode::Module(module) => module,
             FilterCode::Expression(expression) => return Ok(Evaluator::Expression(expression)),
         };
-        // Drop an unusable instance before creating its replacement, because it counts towards the engine's limits.
+        // Drop a spent instance before creating its replacement, because it counts towards the engine's limits.
         let reusable = slot.take().filter(|instance| !instance.is_spent());
         let instance = match reusable {
             Some(instance) => instance,
@@ -155,7 +154,7 @@ impl ActiveFilter {
         *self.back_off.lock() = BackOff::default();
     }
 
-    /// Remembers for `blocks_a_queue` at which queue offset the batch failed, if it did.
+    /// `failed_offset` is the queue offset at which the batch failed, if it did.
     pub(crate) fn record_batch_end(&self, queue_id: i32, failed_offset: Option<i64>) {
         let mut failed_messages = self.failed_messages.lock();
         let before = failed_messages.remove(&queue_id);
@@ -172,8 +171,7 @@ impl ActiveFilter {
         }
     }
 
-    /// Whether the filter keeps failing on one message, and so blocks that message's queue. It may still work well on
-    /// other queues.
+    /// Whether the filter keeps failing on one message, and so blocks that message's queue.
     fn blocks_a_queue(&self, now: Instant) -> bool {
         let blocks =
             |failed: &FailedMessage| failed.is_repeated && now < failed.failed_at + BLOCKED_WINDOW;
@@ -201,8 +199,7 @@ impl ActiveFilter {
         count.saturating_mul(self.evaluated_per_kept.load(Ordering::Relaxed))
     }
 
-    /// Whether the recent batches were all fast, so that the filter may run inline on the connection's async task
-    /// instead of on the thread pool.
+    /// Whether the recent batches were all fast, so that the filter may run inline.
     pub(crate) fn is_fast(&self) -> bool {
         self.fast_streak.load(Ordering::Relaxed) >= FAST_THRESHOLD.0
     }

@@ -2,10 +2,10 @@
 //! later batch if a limit is reached. Each filter processes one batch at a time. Kept messages are unmodified slices of
 //! the broker's answer.
 //!
-//! Filters normally run on a limited pool of blocking threads. But handing a batch to another thread and back takes
-//! many times longer than an ordinary filter needs. So a filter that has been fast runs inline on the connection's
-//! task, with a time limit so short that other connections do not notice. A batch that reaches that limit ends early,
-//! and the filter's next batches run on the pool.
+//! Filters normally run on the pool. But handing a batch to another thread and back takes many times longer than
+//! running an ordinary filter. So a filter that has been fast runs inline, with a time limit so short that other
+//! connections do not notice. A batch that reaches that limit ends early, and the filter's next batches run on the
+//! pool.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -30,8 +30,8 @@ const INLINE_LIMITS: TimeLimits = TimeLimits {
 
 #[derive(Debug, Clone, Copy)]
 struct TimeLimits {
-    /// The CPU time limit for one message. A message that takes longer is left undecided. With `None`, the WebAssembly
-    /// engine's own limit applies, and exceeding that is a filter failure.
+    /// The CPU time limit for one message, set only when running inline. A message that takes longer is left undecided.
+    /// With `None`, the engine's own limit applies, and exceeding it is a filter failure.
     message: Option<Duration>,
     /// The time limit for the whole batch. Remaining messages are left undecided.
     batch: Duration,
@@ -42,8 +42,8 @@ pub(crate) enum BatchEnd {
     AllDecided,
     /// The time was used up, or enough messages are kept. The messages from this queue offset on are undecided.
     Undecided(i64),
-    /// The filter failed on the message at this queue offset, and the error policy is `fail`. Also used if the filter
-    /// could not be started.
+    /// The filter could not be started, or it failed on the message at this queue offset and the error policy is
+    /// `fail`.
     Failed {
         offset: i64,
         reason: String,
@@ -163,7 +163,6 @@ impl BatchProgress<'_> {
     }
 }
 
-/// `slot` holds the filter's instance between batches.
 fn run_batch(
     filter: &ActiveFilter,
     slot: &mut Option<Instance>,
@@ -188,7 +187,6 @@ fn run_batch(
     );
     // Drop a spent instance now, because it may hold much memory after a large body.
     slot.take_if(|instance| instance.is_spent());
-    // `received` counts the messages that were kept, were dropped or have failed.
     let has_outcome = progress.counts.received() > 0 || !matches!(end, BatchEnd::Undecided(_));
     if has_outcome && let Some(Ok(first)) = split_records(body.clone()).next() {
         let failed = if let BatchEnd::Failed { offset, .. } = end {
@@ -251,8 +249,7 @@ fn evaluate_records(
                 filter.reset_backoff();
                 return BatchEnd::Undecided(view.queue_offset());
             }
-            // `limits.message` is set only when running inline. A slow message is then no failure, but is left for the
-            // thread pool.
+            // When running inline, a slow message is not a failure, but is left for the pool.
             if limits.message.is_some() && evaluator.may_be_too_slow_inline(view) {
                 return BatchEnd::Undecided(view.queue_offset());
             }

@@ -85,7 +85,7 @@ fn check_startup(settings: &FiltersrvConfig) -> Result<(), String> {
 fn load_config(arguments: &Arguments) -> Result<Config<FiltersrvConfig>, String> {
     let mut sources = arguments.options.sources()?;
     // The name servers only appear in the printed configuration. The filter server does not need them, because its
-    // broker registers it there.
+    // broker registers it with them.
     let name_servers = arguments.options.namesrv_addr.clone();
     if let Some(list) = name_servers.or_else(names::from_environment) {
         sources.set_key("namesrvAddr", &list);

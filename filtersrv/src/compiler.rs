@@ -1,5 +1,5 @@
-//! Compiles uploaded modules on background threads. If several clients upload the same module, it is compiled once.
-//! Compiling cannot be interrupted, so it never runs on a network thread, and the number of waiting modules is limited.
+//! Compiles modules on background threads, because a compilation cannot be interrupted. If several clients upload the
+//! same module, it is compiled once. The number of waiting modules is limited.
 
 use std::collections::{HashMap, VecDeque};
 use std::panic::AssertUnwindSafe;
@@ -17,7 +17,6 @@ pub(crate) type CompileResult = Result<Arc<Filter>, CompileError>;
 /// Modules of at least this size go to a separate thread. They take seconds to compile, and smaller ones should not
 /// wait behind them.
 const LARGE_MODULE_BYTES: usize = 512 << 10;
-/// Maximum total size of the modules in the cache `recent`.
 const MAX_RECENT_BYTES: usize = 32 << 20;
 
 #[derive(Debug, Default)]
@@ -111,8 +110,8 @@ impl Compiler {
             .take_cached(hash)
             .or_else(|| self.engine.find(&hash).map(Ok))
         {
-            // Put a compiled module back into the cache, as the most recently used. A cached error is not put back, so
-            // the next request compiles the module again.
+            // A module becomes the most recently used entry. An error is not put back, so the next request compiles the
+            // module again.
             if compiled.is_ok() {
                 compilations.cache(hash, compiled.clone());
             }

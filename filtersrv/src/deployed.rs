@@ -1,8 +1,7 @@
 //! Handles the broker's requests for deployed filters. `LOAD_FILTER` compiles and starts a filter, and `JUDGE_MESSAGES`
 //! carries messages and asks which of them the filter keeps.
 //!
-//! These requests arrive only over the connection that this filter server has opened to its broker. If this server does
-//! not know a filter, the broker sends `LOAD_FILTER` again.
+//! These requests arrive only over the connection that this filter server has opened to its broker.
 
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -29,11 +28,10 @@ use crate::upload::hash_of;
 const WRONG_PARAMETERS: &str = "it does not start with these parameters (-1 stands for a missing one, -3 for one that \
     is no number)";
 
-/// The longest wait for a compilation. The broker gives up after 12 s, which leaves 2 s for transferring a large module
-/// on a busy machine.
+/// The broker gives up after 12 s, so this leaves 2 s for transferring a large module on a busy machine.
 const MAX_COMPILE_WAIT: Duration = Duration::from_secs(10);
-/// `LOAD_FILTER` waits this many times as long for the compiler as a consumer's upload does (`filterCompileWait`).
-/// Consumers repeat an upload that has timed out, but the `mqadmin` of earlier releases does not repeat a deployment.
+/// `LOAD_FILTER` waits for the compiler up to this multiple of `filterCompileWait`. Consumers repeat an upload that has
+/// timed out, but the `mqadmin` of earlier releases does not repeat a deployment.
 const DEPLOY_WAIT_FACTOR: u32 = 3;
 
 #[derive(Default)]
@@ -137,11 +135,10 @@ fn still_compiling(command: &Command) -> Command {
 async fn evaluate(state: &State, command: &Command) -> Result<Command, String> {
     let header: JudgeMessagesRequest = command.header().map_err(error_text)?;
     let Some(mut filter) = state.deployed.get_and_touch(header.id) else {
-        // This code makes the broker load the filter again.
+        // This response code makes the broker send `LOAD_FILTER` again.
         return Ok(Command::response_to(command, response::QUERY_NOT_FOUND));
     };
-    // In a dry run, a tool asks what the filter would do with a message. Use a copy, so that the real filter's
-    // statistics and backoff do not change.
+    // A dry run must not change the real filter's statistics and backoff.
     if command.ext.contains(DRY_RUN) {
         filter = Arc::new(filter.clone_for_test_run());
     }

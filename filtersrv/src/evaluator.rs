@@ -1,5 +1,4 @@
-//! One interface for the two kinds of message filters: a WebAssembly module in its sandbox, and a SQL-like `WHERE`
-//! expression.
+//! One interface for the two kinds of filters: WebAssembly modules and `WHERE` expressions.
 
 use std::sync::Arc;
 
@@ -11,8 +10,7 @@ use minimq_protocol::internal::sql::{
 use minimq_protocol::message::MessageView;
 use minimq_protocol::sys_flag::message::is_compressed;
 
-/// An expression that reads bodies runs inline, on the async task, only for messages up to this size. Larger ones are
-/// left to the thread pool.
+/// An expression that reads bodies runs inline only for messages up to this size.
 const MAX_INLINE_RECORD_BYTES: usize = 16 << 10;
 
 #[derive(Clone)]

@@ -3,7 +3,7 @@
 
 use minimq_protocol::properties::{NAME_SEPARATOR, PAIR_SEPARATOR};
 
-/// The index keeps its allocation for the next message, unless it has room for more properties than this.
+/// The largest capacity, in properties, that the index keeps for the next message.
 const MAX_RETAINED_CAPACITY: usize = 256;
 
 /// The byte ranges of a property's name and value in the encoded text, which is shorter than 64 KiB.
@@ -88,8 +88,8 @@ fn build_index(text: &[u8], spans: &mut Vec<PropertySpan>) {
     finish_pair(begin, name_end, text.len() as u32);
 }
 
-/// Calls `visit` with the position and byte of each separator. Separators are so close together that one `memchr`
-/// search for each would be slower than testing all bytes in blocks of up to 64.
+/// Calls `visit` with the position and byte of each separator. It tests the bytes in blocks of up to 64, because
+/// separators are so close together that a `memchr` search for each would be slower.
 fn for_each_separator(text: &[u8], mut visit: impl FnMut(usize, u8)) {
     let mut visit = |at: usize| {
         if let Some(byte @ (NAME_SEPARATOR | PAIR_SEPARATOR)) = text.get(at).copied() {

@@ -1,13 +1,11 @@
-//! A thread that increments wasmtime's *epoch*, a counter, every millisecond while any filter runs. Otherwise the
-//! thread is parked. Wasmtime interrupts a filter when the epoch reaches the filter's deadline, which is how time
-//! limits are enforced.
+//! A thread that increments wasmtime's *epoch*, a counter, every millisecond while any filter runs, and is parked
+//! otherwise. Wasmtime interrupts a filter when the epoch reaches the filter's deadline.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::{self, Thread};
 use std::time::Duration;
 
-/// The interval at which the epoch is incremented.
 pub(crate) const TICK: Duration = Duration::from_millis(1);
 /// After waking, the thread ticks at least this many times before it parks again. Waking it for each of many short
 /// filter runs would cost more than these ticks.

@@ -1,9 +1,9 @@
 //! Enforces the time limit of a filter. Only the filter's own CPU time counts, so that a filter does not fail just
 //! because the machine is busy.
 //!
-//! Wasmtime pauses a call for a *check* after a given number of ticks (its "epochs", 1 ms of wall-clock time each). The
-//! check reads the thread's CPU time, and grants more ticks if the call has time left. A call that finishes before its
-//! first check never reads the clock.
+//! Wasmtime pauses a call for a *check* after a given number of ticks, which measure wall-clock time. The check reads
+//! the thread's CPU time, and grants more ticks if the call has time left. A call that finishes before its first check
+//! never reads the clock.
 
 use std::time::{Duration, Instant};
 
@@ -63,8 +63,7 @@ impl TimeLimit {
         self.limit.saturating_mul(self.multiplier)
     }
 
-    /// Called when the granted ticks have passed. Returns how many more the call may have, or `None` if it has used up
-    /// its time.
+    /// Returns how many more ticks the call may have, or `None` if it has used up its time.
     pub(crate) fn check(&mut self) -> Option<u64> {
         self.remaining_ticks(self.started_at.elapsed(), thread_cpu_time())
     }
@@ -84,8 +83,9 @@ impl TimeLimit {
         }
     }
 
-    /// The calculation of `check`. CPU time is not read when a call begins, so the call's usage must be estimated. The
-    /// estimate is a lower bound, so that no filter is stopped too early. It is the larger of:
+    /// Like `check`, with the clock readings as arguments. The call's CPU usage must be estimated, because the CPU time
+    /// is not read when a call begins. The estimate is a lower bound, so that no filter is stopped too early. It is the
+    /// larger of:
     ///
     /// - the CPU time since `begin`, minus the most that earlier calls can have used;
     /// - the CPU time since this call's first check.

@@ -70,7 +70,6 @@ fn zero(memory: &mut [u8], at: i32, length: i32) -> Option<()> {
     guest_slice_mut(memory, at, length).map(|out| out.fill(0))
 }
 
-/// Implements `args_sizes_get` and `environ_sizes_get`: writes 0 to both output pointers.
 fn empty_list(mut guest: Guest<'_>, count_ptr: i32, size_ptr: i32) -> i32 {
     with_guest_memory(&mut guest, |memory, _| {
         zero(memory, count_ptr, 4).and(zero(memory, size_ptr, 4))
@@ -126,8 +125,7 @@ fn exit(mut guest: Guest<'_>, status: i32) -> wasmtime::Result<()> {
     Err(wasmtime::Error::msg(reason.clone()))
 }
 
-/// Defines every WASI function as returning `BAD_FILE`, and then overrides those that the guests' language runtimes
-/// need.
+/// Every function returns `BAD_FILE`, except those that the guests' language runtimes need.
 pub(crate) fn link(linker: &mut Linker<Host>) -> wasmtime::Result<()> {
     for (bits, names) in FUNCTIONS {
         let parameters = bits.iter().map(|bits| match bits {
