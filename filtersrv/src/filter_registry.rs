@@ -11,10 +11,9 @@ use minimq_filter_engine::{Filter, FilterHash};
 
 use crate::active_filter::{ActiveFilter, FilterKey};
 
-/// Consumers upload their filter every 30 s. The members of a group *disagree* if they have uploaded different filters
-/// within this time.
+/// The members of a group disagree if they have uploaded different filters within this time. Consumers repeat their
+/// upload every 30 s.
 const RECENT_UPLOAD_WINDOW: Duration = Duration::from_secs(60);
-/// A filter's instance is dropped when it is unused for this long. The compiled filter stays.
 const INSTANCE_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
@@ -280,7 +279,6 @@ impl FilterRegistry {
         FilterChoice::Filter(chosen)
     }
 
-    /// Whether this connection has not uploaded a filter for this topic and group.
     pub(crate) fn lacks_upload(&self, connection: u64, key: &FilterKey) -> bool {
         let uploads = self.connections.get(&connection);
         uploads.is_none_or(|uploads| !uploads.contains_key(key))

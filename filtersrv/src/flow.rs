@@ -33,7 +33,7 @@ pub(crate) struct FlowControl {
     usages: Mutex<Usages>,
 }
 
-/// Accounts for one pull in flight and the bytes that it has fetched. Both are released on drop.
+/// Counts one pull and its fetched bytes towards the limits, until it is dropped.
 #[derive(Debug)]
 pub(crate) struct PullPermit {
     flow: Arc<FlowControl>,

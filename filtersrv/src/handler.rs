@@ -14,7 +14,8 @@ use tokio_util::sync::CancellationToken;
 use crate::state::State;
 use crate::{pull, upload};
 
-/// The codes whose rights [`check_access`] checks. With access control, no other code is served.
+/// The request codes for which [`check_access`] checks the caller's rights. With access control, no other code is
+/// served.
 const ACCESS_CHECKED_CODES: [i32; 4] = [
     request::PULL_MESSAGE,
     request::LITE_PULL_MESSAGE,
@@ -39,8 +40,8 @@ impl Service for Handler {
         answers: &mut Answers<'_>,
     ) {
         let state = &self.0;
-        // Refuse a client that comes through the gateway if the broker has access control and this server has none. The
-        // client could otherwise read the broker's messages through this server's account.
+        // If the broker has access control and this server has none, refuse clients that come through the gateway. They
+        // could otherwise read the broker's messages through this server's account.
         let is_from_gateway = source_of(answers.connection()).gateway_client.is_some();
         if is_from_gateway
             && state.access.is_none()

@@ -23,8 +23,8 @@ struct Entry {
 pub(crate) struct LoadedFilters(Mutex<HashMap<i64, Entry>>);
 
 impl LoadedFilters {
-    /// Adds a filter, and drops the earlier filters of the same topic and group. The most recently used of them stays,
-    /// because the broker needs it until it has switched to the new attachment.
+    /// Adds a filter, and drops the earlier filters of the same topic and group, except the most recently used one. The
+    /// broker needs that one until it has switched to the new attachment.
     pub(crate) fn insert(&self, attachment_id: i64, filter: Arc<ActiveFilter>) {
         let mut entries = self.0.lock();
         let earlier = entries

@@ -21,7 +21,6 @@ impl Monitored for State {
         Trouble::readiness(Trouble::worst_of(&self.problems()))
     }
 
-    /// Collects the current errors, each of which makes the server not ready, and the security warnings.
     fn problems(&self) -> ProblemList {
         let mut problems = ProblemList::default();
         let stopping = self

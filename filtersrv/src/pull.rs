@@ -26,7 +26,7 @@ use crate::flow::PullPermit;
 use crate::state::State;
 
 const MAX_LONG_POLL: Duration = Duration::from_secs(19);
-/// If no message matches, the server answers after at most this many rounds, or after `MAX_ROUNDS_TIME`.
+/// If the filter keeps no message, the server answers after at most this many rounds, or after `MAX_ROUNDS_TIME`.
 const MAX_ROUNDS: usize = 16;
 const MAX_ROUNDS_TIME: Duration = Duration::from_millis(500);
 /// If a filter keeps few messages, the server pulls more than the consumer asks for, but at most this many.
@@ -108,8 +108,8 @@ impl PullProgress {
         self.answer(response::PULL_RETRY_IMMEDIATELY, Vec::new())
     }
 
-    /// Returns `failed`, unless the filter has already dropped messages during this pull. In that case the consumer is
-    /// told to pull again from the offset after those messages, so that the progress is not lost.
+    /// If the filter has already dropped messages during this pull, tells the consumer to pull again from the offset
+    /// after them, so that the progress is not lost. Otherwise returns `failed`.
     fn retry_if_progressed_or(&self, failed: Answer) -> Answer {
         if self.progressed() {
             self.retry_immediately()
@@ -119,7 +119,7 @@ impl PullProgress {
     }
 }
 
-/// Starts a task that serves the pull. If the connection closes, the task ends without an answer.
+/// If the connection closes, the pull ends without an answer.
 pub(crate) fn pull(
     state: &Arc<State>,
     disconnected: &CancellationToken,
@@ -157,8 +157,8 @@ pub(crate) fn pull(
     });
 }
 
-/// Retried messages and dead letters come from other topics. Truncates the answer before the first message whose
-/// original topic the consumer may not read.
+/// Truncates the answer before the first message whose original topic the consumer may not read. Only retried messages
+/// and dead letters come from other topics.
 fn truncate_to_permitted(rights: &Rights, topic: &str, mut answer: Answer) -> Answer {
     if !rights.checks_each_message_of(topic) {
         return answer;
@@ -274,7 +274,7 @@ async fn needs_own_filter(state: &State, pull: &Pull) -> bool {
     if pull.commit_offset.is_some() {
         return false;
     }
-    // If the connection has uploaded a filter, either result leads to that filter, so the broker need not be asked.
+    // If the connection has uploaded a filter, the pull uses it in any case, so the broker need not be asked.
     let has_uploaded = !state
         .registry
         .lock()
@@ -282,7 +282,7 @@ async fn needs_own_filter(state: &State, pull: &Pull) -> bool {
     has_uploaded || may_broadcast(state, &pull.key.group).await
 }
 
-/// Asks the broker whether the group broadcasts. After an error, assumes that it does. RocketMQ's consumers report
+/// Asks the broker whether the group broadcasts, and assumes that it does after an error. RocketMQ's consumers report
 /// their mode only to the broker. They do so before each filter upload, so the broker knows it in time.
 async fn may_broadcast(state: &State, group: &str) -> bool {
     let header = GetConsumerConnectionListRequest {
@@ -303,7 +303,7 @@ async fn may_broadcast(state: &State, group: &str) -> bool {
     }
 }
 
-/// The filter for this pull. Waits a moment for an upload if there is none.
+/// Waits up to `UPLOAD_WAIT` for an upload if there is no filter.
 async fn filter_for(state: &State, pull: &Pull) -> Result<Arc<ActiveFilter>, Answer> {
     // In repository mode, the whole group has one filter.
     let wants_own =
@@ -353,8 +353,7 @@ fn missing_filter_remark(choice: &FilterChoice, key: &FilterKey) -> String {
     }
 }
 
-/// Pulls from the broker in rounds, until the filter keeps a message or the broker's answer ends the pull. If the
-/// rounds or their time run out, tells the consumer to pull again from the offset reached.
+/// If the rounds or their time run out, tells the consumer to pull again from the offset reached.
 async fn pull_until_match(
     state: &State,
     pull: &Pull,
@@ -536,8 +535,8 @@ fn broker_request(
     is_first_round: bool,
 ) -> Command {
     let as_consumer_group = state.config.pull_as_own_group;
-    // Commit the consumer's offset only in the first round, and only when pulling in the name of the consumer's group.
-    // A pull in the name of `FILTERSRV_CONSUMER_GROUP` would commit it for the wrong group.
+    // Commit the consumer's offset only once. A pull in the name of `FILTERSRV_CONSUMER_GROUP` must not commit it,
+    // because the offset would go to the wrong group.
     let commit = pull
         .commit_offset
         .filter(|_| is_first_round && as_consumer_group);
@@ -567,7 +566,7 @@ fn broker_request(
         max_msg_bytes: None,
         bname: None,
     };
-    // Binary headers, because encoding and decoding JSON would take longer than all other work on the request. The
+    // Use binary headers, because encoding and decoding JSON would take longer than all other work on the request. The
     // broker answers in the same encoding.
     let mut request = Command::request_with(request::PULL_MESSAGE, &header)
         .with_serialize(SerializeType::Rocketmq);

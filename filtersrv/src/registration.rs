@@ -1,6 +1,5 @@
-//! Registers this filter server with its broker: at startup, periodically (every 10 s by default), and at once when the
-//! connection is lost. Failed attempts are repeated each second. The broker removes a filter server whose connection
-//! ends, so this server unregisters by closing the connection.
+//! Registers this filter server with its broker: at startup, periodically, and when the connection is lost. The broker
+//! removes a filter server whose connection ends, so this server unregisters by closing the connection.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -72,7 +71,7 @@ impl Registration {
         self.address.get().map_or("", String::as_str)
     }
 
-    /// The broker, after the first registration.
+    /// `None` before the first registration.
     pub(crate) fn broker(&self) -> Option<BrokerIdentity> {
         self.identity.borrow().clone()
     }
@@ -166,7 +165,6 @@ impl Registration {
         Ok((connection, identity))
     }
 
-    /// Stores the broker's identity. If it is new, also logs the registration and tests this server's permissions.
     async fn record_identity(&self, identity: BrokerIdentity, connection: &Connection) {
         let has_changed = self
             .identity

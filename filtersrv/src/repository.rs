@@ -17,9 +17,7 @@ use crate::config::FiltersrvConfig;
 use crate::filter_registry::UploadInfo;
 use crate::state::State;
 
-/// Time limit for connecting, and for receiving the response headers.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// Time limit for the whole download of one module.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) struct Repository {
@@ -30,7 +28,6 @@ pub(crate) struct Repository {
     agent: ureq::Agent,
 }
 
-/// The `ETag` and `Last-Modified` of a module's last fetch.
 #[derive(Debug, Default, Clone)]
 struct CacheValidators {
     etag: Option<String>,
@@ -157,7 +154,7 @@ impl Repository {
         Ok(Some(validators))
     }
 
-    /// Downloads a module, and its hash file if hashes are verified. Blocks.
+    /// Blocks while it downloads the module, and its hash file if hashes are verified.
     fn fetch(&self, name: &str, previous: &CacheValidators) -> Result<Fetched, String> {
         let url = format!("{}/{name}.wasm", self.url);
         let mut request = self.agent.get(&url);

@@ -32,7 +32,7 @@ use crate::upload;
 
 const STATS_LOG_INTERVAL: Duration = Duration::from_secs(60);
 const ACL_POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Time for open requests after the server has stopped accepting new ones.
+/// How long open requests may take to finish after the server has stopped accepting new ones.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why a filter server did not start.
@@ -55,7 +55,7 @@ pub enum StartError {
     Io(#[from] io::Error),
 }
 
-/// The filter server; see [`FilterServer::start`].
+/// The filter server. See [`FilterServer::start`].
 #[derive(Debug, Clone, Copy)]
 pub struct FilterServer;
 
@@ -169,13 +169,13 @@ impl FilterServer {
 }
 
 impl State {
-    /// The advertised address may work only from outside, as behind NAT. So other roles that run in this process dial
-    /// the listening socket instead, until the returned value is dropped.
+    /// Makes the other roles in this process connect to the listening socket, until the returned value is dropped. The
+    /// advertised address may work only from outside, as behind NAT.
     fn register_local_redirect(&self, listening: SocketAddr) -> Arc<LocalServer> {
         let advertised = self.registration.address().to_owned();
         let ip = advertised.parse::<SocketAddr>().ok().map(|addr| addr.ip());
-        // Those roles would normally connect through loopback, to which access rules may grant extra rights. So with
-        // access control they use the advertised IP, provided that this machine has it.
+        // The other roles would normally connect through loopback, to which access rules may grant extra rights. So
+        // with access control they use the advertised IP, provided that this machine has it.
         let acl_ip = ip.filter(|_| self.access.is_some());
         LocalServer::register(listening, acl_ip, move |address| address == advertised)
     }

@@ -49,7 +49,7 @@ impl State {
 
     pub(crate) fn statistics(&self) -> FilterServerStats {
         let mut filters = self.registry.lock().list();
-        // Each filter comes with the number of consumers that have uploaded it. A deployed filter has none.
+        // No consumer has uploaded a deployed filter, so its number of uploaders is 0.
         filters.extend(self.deployed.in_use().into_iter().map(|filter| (filter, 0)));
         let now = Instant::now();
         let saturating_i64 = |n: usize| i64::try_from(n).unwrap_or(i64::MAX);

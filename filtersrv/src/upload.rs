@@ -20,13 +20,11 @@ use crate::repository::register_class;
 use crate::state::State;
 
 const MAX_REMARK_CHARS: usize = 500;
-/// Limit of a class name, topic or group in bytes.
+/// The limit for a class name, topic or group.
 const MAX_NAME_BYTES: usize = 255;
-/// Bodies up to this size are hashed inline; larger ones on a blocking thread.
 const MAX_INLINE_HASH_BYTES: usize = 64 * 1024;
-/// A semaphore limits the memory of pending uploads. One permit stands for this many bytes.
+/// One permit of `State::upload_permits` stands for this many bytes.
 const PERMIT_BYTES: usize = 1024;
-/// The number of permits for all uploads together.
 pub(crate) const TOTAL_PERMITS: usize = 128 * 1024;
 
 /// An accepted upload that is not installed yet.
@@ -65,7 +63,7 @@ pub(crate) fn upload(state: &Arc<State>, command: &Command, answers: &mut Answer
         topic: header.topic.into(),
         group: header.consumer_group.into(),
     };
-    // Repository mode: only the class name is registered, and the body is ignored.
+    // In repository mode, the body is ignored.
     if !state.config.client_upload_filter_class_enable {
         return match register_class(state, &key, header.class_name) {
             Ok(()) => answers.answer(id, Command::response(id, response::SUCCESS)),
@@ -120,8 +118,7 @@ fn check_body(header: &RegisterMessageFilterClassRequest<'_>, body: &[u8]) -> Re
     Ok(())
 }
 
-/// Answers at once if the filter is already in use, since consumers repeat their upload periodically. Otherwise
-/// compiles and installs the filter.
+/// Answers at once if the filter is already in use, as is common because consumers repeat their upload periodically.
 async fn process_upload(state: &State, upload: Upload, responder: Responder) {
     let hash = hash_of(&upload.body).await;
     let info = UploadInfo {
