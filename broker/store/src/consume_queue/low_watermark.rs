@@ -1,10 +1,9 @@
-//! Hides the entries of a consume queue whose records lie below a commit-log offset, the *low watermark* of its topic.
+//! Hides the entries of a consume queue that lie below its topic's low watermark.
 //!
 //! The queue keeps the watermark in two forms: `low_watermark` is the commit log offset, and `hidden_below` is the
 //! corresponding queue offset.
 //!
-//! Hiding changes only memory and deletes nothing, so it can be undone. That is needed because the broker persists each
-//! watermark as a commit log record, which a failover may discard.
+//! Hiding changes only memory, so it can be undone if a failover discards the log record that set the watermark.
 
 use std::ops::Range;
 use std::sync::atomic::Ordering;
@@ -71,8 +70,8 @@ impl ConsumeQueue {
 
     /// Finds the first valid entry in `queue_offsets`, and returns its (queue offset, commit log offset).
     ///
-    /// Skips fillers. Also skips an entry that is out of order with its predecessor. The log offset in such an entry is
-    /// damaged and too low, so the binary search would wrongly hide the messages before it.
+    /// Skips fillers, and any entry that is out of order with its predecessor. Such an entry has a damaged log offset
+    /// that is too low, so the binary search would wrongly hide the messages before it.
     fn first_message_in(
         &self,
         queue_offsets: Range<i64>,

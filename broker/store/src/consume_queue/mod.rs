@@ -1,9 +1,8 @@
-//! Consume queues: for each queue of a topic, entries of 20 bytes that refer to records in the commit log
-//! (`ConsumeQueue` of RocketMQ 4.9.8), and their extensions. They can be built again from the log.
+//! Consume queues, with entries of 20 bytes (`ConsumeQueue` of RocketMQ 4.9.8), and their extensions.
 //!
 //! # Terms
 //!
-//! - An *entry* maps a queue offset to a record in the log. `log_min` is the offset at which the log starts.
+//! - An *entry* maps a queue offset to a record in the log.
 //! - A queue in the queue list is *lost* if its files are missing or unusable. It is then rebuilt from the log.
 //! - A topic is deleted *below* a log offset. Earlier records belong to the deleted topic, and later ones to a
 //!   *recreated* topic of the same name.

@@ -1,12 +1,12 @@
 //! One consume queue. Its entries are kept in files, and the newest also in memory.
 //!
-//! A new entry can be read at once, because it is in memory, in the `tail`. It is written to its file together with
-//! others, when there are enough of them or when the store is flushed. With thousands of queues, one write for each
-//! entry would take more time than everything else. Entries that are lost in a crash are built again from the log.
+//! A new entry goes to the in-memory `tail`, where it can be read at once. Entries are written in batches or at a
+//! flush, because with thousands of queues, one write per entry would take more time than everything else. Entries that
+//! are lost in a crash are rebuilt from the log.
 //!
-//! There are two locks, because a file write can wait 10 to 80 ms while the log is flushed, and readers of entries must
-//! not wait for it. `writer` is held for every change, including its file writes. `tail` is held only to copy memory.
-//! Lock `writer` before `tail`.
+//! There are two locks, because a file write can wait 10 to 80 ms while the log is flushed, and readers must not wait
+//! for it. `writer` is held for every change, including its file writes. `tail` is held only to copy memory. Lock
+//! `writer` before `tail`.
 
 use std::ops::Range;
 use std::path::Path;
@@ -34,10 +34,10 @@ pub(super) const TAIL_ENTRIES: usize = 64;
 /// When this many entries exist only in memory, the next entry causes a write.
 const WRITE_BATCH_ENTRIES: i64 = 64;
 
-/// How many entries are read at a time, if all entries of a range are needed.
+/// How many entries are read at a time when a whole range is needed.
 pub(super) const WALK_BATCH_ENTRIES: i64 = 3200;
 
-/// How many entries a search reads at a time. A search usually ends at one of the first entries.
+/// How many entries a search reads at a time. It usually ends at one of the first.
 pub(super) const SEARCH_BATCH_ENTRIES: i64 = 32;
 
 const FILLER_BATCH_ENTRIES: i64 = 4096;
@@ -60,7 +60,7 @@ pub enum Pushed {
     Deleted,
 }
 
-/// What becomes of a new entry if the disk has no room for the earlier ones.
+/// What becomes of a new entry if the disk has no room for the unwritten entries before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum WhenFull {
     /// Return the error. The dispatcher tries again later.
@@ -94,7 +94,6 @@ pub struct ConsumeQueue {
     tail: Mutex<Tail>,
 }
 
-/// The state that adding entries changes.
 #[derive(Debug)]
 pub(super) struct Writer {
     /// Queue offset of the next entry.
@@ -103,9 +102,9 @@ pub(super) struct Writer {
     pub(super) written: i64,
     /// End of the last record with an entry, in the commit log.
     pub(super) physical_end: i64,
-    /// As `physical_end`, but not counting damaged records, which get only a filler.
+    /// As `physical_end`, but ignoring damaged records, which get only a filler.
     message_end: i64,
-    /// The end of the entries that are on disk for sure.
+    /// The end of the entries that are known to be on disk.
     pub(super) synced: QueueEnd,
     /// The queue's next offset before the restart, as its files showed it. Entries beyond the recovered end of the log
     /// do not count.
@@ -122,8 +121,8 @@ pub(super) struct Writer {
     /// Whether an entry was added since the last call of `ConsumeQueue::release_idle_memory`.
     recently_used: bool,
     pub(super) deleted: bool,
-    /// The queue's generation. An operation that releases the lock midway, such as a flush, compares it afterwards to
-    /// detect that its result is stale.
+    /// An operation that releases the lock midway, such as a flush, compares the generation afterwards to detect a
+    /// stale result.
     pub(super) generation: u64,
 }
 
@@ -220,10 +219,10 @@ impl ConsumeQueue {
 
     /// Adds an entry for a record. If the entry already exists, nothing changes, so a record may be dispatched twice. A
     /// gap before the entry is padded with fillers, and a damaged record gets a filler too. `bit_map` is the filter
-    /// bitmap for the extension unit; it is empty if it was not computed.
+    /// bitmap for the extension unit, or empty if none was computed.
     ///
     /// # Errors
-    /// When entries that were pushed before cannot be written. This one is not added then.
+    /// When earlier entries cannot be written. The new entry is then not added.
     pub fn push(&self, record: &DispatchRecord<'_>, bit_map: &[u8]) -> Result<Pushed, StoreError> {
         self.push_with(record, bit_map, WhenFull::Fail)
     }
@@ -251,8 +250,8 @@ impl ConsumeQueue {
         if queue_offset == 0 && !writer.empty {
             self.reset(&mut writer)?;
         }
-        // A queue offset below the queue's end is still free if no message has this or a later offset, as when only
-        // fillers follow. The end then moves back to it.
+        // An offset below the queue's end is still free if no message has that offset or a later one, as when only
+        // fillers follow. The end then moves back to that offset.
         if queue_offset < writer.next && !self.try_rewind_to(&mut writer, queue_offset)? {
             return Ok(Pushed::NumberTaken);
         }
@@ -285,7 +284,6 @@ impl ConsumeQueue {
         self.max.fetch_max(writer.next, Ordering::AcqRel);
     }
 
-    /// The gap before the record must be at most `MAX_GAP`, and the byte address of its entry must not overflow.
     fn is_plausible(&self, writer: &Writer, record: &DispatchRecord<'_>) -> bool {
         let queue_offset = record.queue_offset.get();
         let is_gap_allowed = writer.empty || queue_offset.saturating_sub(writer.next) <= MAX_GAP;
@@ -369,7 +367,8 @@ impl ConsumeQueue {
         Ok(max)
     }
 
-    /// Lets an empty queue continue at `queue_offset`, although neither the queue nor the log has the earlier messages.
+    /// Makes an empty queue continue at `queue_offset`, although neither the queue nor the log has the earlier
+    /// messages.
     pub(crate) fn begin_at(&self, queue_offset: i64) {
         let mut writer = self.writer.lock();
         if writer.empty && queue_offset > writer.next {
@@ -387,7 +386,7 @@ impl ConsumeQueue {
     /// Deletes the files if the log has none of their messages. The queue keeps its next offset. Returns whether the
     /// files were deleted.
     pub(crate) fn delete_expired_files(&self, log_min: i64) -> Result<bool, StoreError> {
-        // Delete the older files first, oldest first, so that an interruption leaves no gap between files.
+        // Delete the oldest files first, so that an interruption leaves no gap between files.
         self.clean(log_min)?;
         let mut writer = self.writer.lock();
         if writer.deleted || writer.empty || writer.physical_end > log_min {
@@ -452,8 +451,8 @@ impl ConsumeQueue {
         }
     }
 
-    /// As `write_pending`, but on a full disk the entries just stay in memory. For a queue with extension files a full
-    /// disk is still an error, because recovery reads those files to find where the units end.
+    /// As `write_pending`, but on a full disk the entries stay in memory. A queue with extension files still fails on a
+    /// full disk, because recovery reads those files to find where the units end.
     pub(super) fn write_if_room(&self, writer: &mut Writer) -> Result<(), StoreError> {
         match self.write_pending(writer) {
             Err(error) if error.lacks_space() && self.ext_files.is_none() => Ok(()),
@@ -563,7 +562,7 @@ impl ConsumeQueue {
         read?;
         if !out.is_empty() {
             // Add the entries that are in memory. If the oldest of them has left memory meanwhile, none is added, and
-            // the caller just gets fewer entries.
+            // the caller gets fewer entries.
             self.tail.lock().try_copy(in_memory_from, end, out);
         }
         Ok(())
@@ -619,15 +618,15 @@ impl ConsumeQueue {
         Ok(())
     }
 
-    /// Writes all entries. When they are synced, [`Self::set_flushed`] must be called.
+    /// Writes all entries. The caller must sync them, and then call [`Self::set_flushed`].
     pub(super) fn write_for_flush(&self) -> Result<FlushPoint, StoreError> {
         let mut writer = self.writer.lock();
         self.write_pending(&mut writer)?;
         Ok(writer.flush_point())
     }
 
-    /// Called in recovery, when the files are known to be synced. Marks the queue as flushed, so that the next flush
-    /// skips it. Does nothing if recovery has added entries to the queue.
+    /// Marks the queue as flushed, so that the next flush skips it, unless recovery has added entries. Recovery calls
+    /// this once the files are synced.
     pub(super) fn set_flushed_if_unchanged(&self) {
         let writer = self.writer.lock();
         if !writer.recently_used && writer.written == writer.next {
@@ -646,7 +645,7 @@ impl ConsumeQueue {
         self.files.start_writeback(self.max_offset() * ENTRY_BYTES)
     }
 
-    /// Called when the written entries are synced. Has no effect if the queue was reset or truncated meanwhile.
+    /// Records that the written entries are synced, unless the queue was reset or truncated meanwhile.
     pub(super) fn set_flushed(&self, written: FlushPoint) {
         let mut writer = self.writer.lock();
         if writer.generation == written.generation {
@@ -696,15 +695,14 @@ impl ConsumeQueue {
         self.writer.lock().deleted
     }
 
-    /// Deletes the files of the queue, unless an entry belongs to a record that ends after the log offset `below`. A
-    /// deleted queue accepts no more entries. Returns whether the queue was deleted. After an error the queue still
-    /// exists, but some of its files may be deleted.
+    /// Deletes the queue, unless it has a record that ends after the log offset `below`, and returns whether it did. A
+    /// deleted queue accepts no more entries. After an error the queue still exists, but some of its files may be gone.
     pub(super) fn delete(&self, below: i64) -> Result<bool, StoreError> {
         let mut writer = self.writer.lock();
         if writer.deleted {
             return Ok(true);
         }
-        // The queue has newer messages: the topic was created again since its deletion, so the queue must stay.
+        // The newer messages belong to a recreated topic.
         if writer.physical_end > below {
             return Ok(false);
         }
@@ -758,8 +756,7 @@ impl Writer {
 }
 
 impl Tail {
-    /// Continues at the queue offset `next`. Keeps the entries before `next` if they reach up to it, and otherwise
-    /// drops all.
+    /// Continues at the queue offset `next`. Keeps the entries before `next`, unless that would leave a gap.
     fn end_at(&mut self, next: i64) {
         match usize::try_from(next - self.from).map(|kept| kept.saturating_mul(ENTRY_LEN)) {
             Ok(len) if len <= self.bytes.len() => self.bytes.truncate(len),
@@ -767,7 +764,7 @@ impl Tail {
         }
     }
 
-    /// Removes the oldest entries until `kept` are left, if that frees enough memory.
+    /// Keeps only the last `kept` entries, if that frees enough memory.
     fn shorten(&mut self, kept: usize) {
         let kept = kept * ENTRY_LEN;
         if self.bytes.len() >= 2 * kept {

@@ -2,8 +2,8 @@
 //! recovery can detect missing ones. It also lists the deleted topics, so that recovery does not revive them from the
 //! commit log. RocketMQ ignores the file.
 //!
-//! A topic is deleted either by a journal record or without one. A deletion by a record is undone if that record is
-//! later truncated from the log.
+//! A topic is deleted with or without a journal record. If that record is later truncated from the log, the deletion is
+//! undone.
 //!
 //! The lines have tab-separated fields:
 //!
@@ -16,8 +16,8 @@
 //! * `TOPIC deleted BELOW PREVIOUS`: the same, for a deletion by the journal record that ends at `BELOW`. If it is
 //!   undone, the topic is deleted only below `PREVIOUS`, the offset of its previous deletion or 0.
 //! * `TOPIC deleting FROM`: a deletion without a record started when the log ended at `FROM`. Earlier messages are
-//!   deleted. The topic's queue offsets restart at 0 some time after that, so later messages may belong to the old
-//!   topic or a new one. A `deleted` line then replaces this one.
+//!   deleted. Later ones may belong to the old topic or a new one, because the queue offsets restart at 0 only some
+//!   time afterwards. A `deleted` line then replaces this one.
 //! * `sum CHECKSUM`: the checksum of the other lines.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -65,8 +65,8 @@ pub(super) type DeletedTopics = BTreeMap<Box<str>, i64>;
 /// 2. Once the log's end is known: `undo_deletions` if the broker has replicas, then `take_lost` and `clamp_deletions`.
 ///
 /// While the store runs, a deletion by a journal record is one call of `set_deleted_by_record`. Any other deletion is
-/// `begin_deletion`, followed by `set_deleted` or `cancel_deletion`. All these change only memory, until `write` is
-/// called.
+/// `begin_deletion`, followed by `set_deleted` or `cancel_deletion`. These calls change only memory, and `write`
+/// persists the changes.
 #[derive(Debug)]
 pub(super) struct QueueList {
     path: PathBuf,
@@ -79,8 +79,8 @@ pub(super) struct QueueList {
     pub(super) damaged_count: u64,
     /// Shared with `ConsumeQueues`, so that looking up a deletion never waits for a write of the file.
     pub(super) deleted: Arc<RwLock<DeletedTopics>>,
-    /// For each topic that a journal record deleted: the offset of the topic's previous deletion. That deletion applies
-    /// again if the record is truncated.
+    /// For each topic that a journal record deleted, the offset of its previous deletion, which applies again if the
+    /// record is truncated.
     previous_deletions: DeletedTopics,
     /// Topics whose deletion has started, with the end of the log at that time.
     deleting: DeletedTopics,
@@ -93,8 +93,8 @@ pub(super) struct QueueList {
     pub(super) lacks_deletions: bool,
 }
 
-/// Deleted topics whose old queue entries cannot be told from those of a recreated topic. Their queues are rebuilt from
-/// the whole log.
+/// Deleted topics whose old queue entries cannot be distinguished from those of a recreated topic. Their queues are
+/// rebuilt from the whole log.
 pub(super) type TopicsToRebuild = BTreeSet<Box<str>>;
 
 impl QueueList {
@@ -247,8 +247,7 @@ impl QueueList {
         self.deleted.read()
     }
 
-    /// Records that messages of a topic below this log offset belong to a deleted topic. The log must be on disk up to
-    /// there.
+    /// Records that a topic is deleted below this log offset. The log must be on disk up to there.
     pub(super) fn set_deleted(&mut self, topic: &str, below: i64) {
         self.deleting.remove(topic);
         let mut deleted = self.deleted.write();
@@ -281,7 +280,7 @@ impl QueueList {
         self.deleting.contains_key(topic)
     }
 
-    /// Completes deletions that had started, and marks the queues of these topics to be built again.
+    /// Also marks the queues of these topics for a rebuild.
     pub(super) fn complete_interrupted_deletions(&mut self) {
         for (topic, from) in std::mem::take(&mut self.deleting) {
             self.lost.retain(|lost| *lost.topic != *topic);
@@ -292,8 +291,8 @@ impl QueueList {
             .retain(|listed| !self.topics_to_rebuild.contains(&*listed.topic));
     }
 
-    /// Called in recovery. Returns whether to remove a queue, because its topic was deleted or is to be rebuilt. Also
-    /// marks the topic for a rebuild if it is unclear whether the queue predates the deletion.
+    /// Whether recovery must remove a queue, because its topic was deleted or is to be rebuilt. Also marks the topic
+    /// for a rebuild if it is unclear whether the queue predates the deletion.
     pub(super) fn should_remove(&mut self, queue: &ConsumeQueue, was_clean_shutdown: bool) -> bool {
         // The log offset of a queue's last record tells whether the queue belongs to the deleted or the recreated
         // topic. Fillers have no log offset. So after a crash, a queue with only fillers could belong to either, and is
@@ -331,9 +330,8 @@ impl QueueList {
     pub(super) fn is_deleted(&self, queue: &ConsumeQueue) -> bool {
         queue.is_deleted()
             || self.deleted.read().get(queue.topic()).is_some_and(|below| {
-                // The queue's last record ends at or before the deletion. An end of 0 means that no entry refers to a
-                // record. Such a queue does not count as deleted, since it may belong to the recreated topic and start
-                // with damaged messages.
+                // An end of 0 means that no entry refers to a record. Such a queue does not count as deleted, because
+                // it may belong to the recreated topic and start with damaged messages.
                 (1..=*below).contains(&queue.physical_end())
             })
     }
@@ -367,8 +365,8 @@ impl QueueList {
             ));
         }
         // A queue is empty because it was deleted or because its messages have expired. While a deletion is listed, the
-        // log starts before it, so nothing of the recreated topic has expired. An empty queue must then belong to the
-        // deleted topic.
+        // log starts before it, so no message of the recreated topic has expired. An empty queue must then belong to
+        // the deleted topic.
         (!self.deleted.read().contains_key(topic))
             .then(|| format!("{topic}\t{id}\t{next_offset}\t{EMPTY}\n"))
     }

@@ -137,9 +137,8 @@ impl Segments {
         Ok(files)
     }
 
-    /// As [`Segments::list`], when the store is opened. Also checks the lengths: a file that is too short is extended.
-    /// A file that is too long or misaligned is an error, because it shows that the store was written with another file
-    /// size.
+    /// As [`Segments::list`], for opening the store. Also extends files that are too short. A file that is too long or
+    /// misaligned is an error, because the store was then written with another file size.
     pub(crate) fn load(&self) -> Result<Vec<i64>, StoreError> {
         let files = self.list_with_lengths()?;
         let len = self.file_len as u64;
@@ -199,8 +198,7 @@ impl Segments {
         let mut opened = self.opened.lock();
         let disk = &self.shared.disk;
         let path = self.path(start);
-        // A file that was opened before, and that only the cache has closed, is known to exist and to have its full
-        // length.
+        // If the file was opened before and only the cache has closed it, it exists and has its full length.
         if opened.contains(&start)
             && let Ok(file) = disk.open(&path)
         {
@@ -330,8 +328,8 @@ impl Segments {
         Ok(())
     }
 
-    /// Makes everything from `from` on read as zeros. Shortens the file that contains `from`, which remains even if
-    /// it becomes empty, and deletes the later ones.
+    /// Makes everything from `from` on read as zeros. Deletes the later files, but keeps the one that contains `from`,
+    /// even if all of it is erased.
     pub(crate) fn erase_from(&self, from: i64) -> Result<(), StoreError> {
         let first = self.start_of(from);
         for start in self.list()?.into_iter().rev().take_while(|s| *s > first) {
@@ -381,7 +379,7 @@ impl Segments {
     pub(crate) fn sync(&self, from: i64, to: i64) -> Result<(), StoreError> {
         let mut start = self.start_of(from);
         while start < to {
-            // If the file does not exist, it was deleted meanwhile, which is no error.
+            // A missing file was deleted meanwhile, which is not an error.
             if let Some(file) = self.open(start)? {
                 file.sync_data()
                     .map_err(|e| self.error("flush", start, e))?;
@@ -395,7 +393,7 @@ impl Segments {
         Ok(())
     }
 
-    /// Syncs the folder, and also the two folders above it (topic, all topics), which may be new.
+    /// Also syncs the two folders above the queue's (its topic, and all topics), which may be new.
     fn sync_folders(&self) -> Result<(), StoreError> {
         for folder in self.folder.ancestors().take(3) {
             self.shared
@@ -407,8 +405,8 @@ impl Segments {
     }
 }
 
-/// Whether the error means that data is lost. Only a failed read does. A file that cannot be opened may be intact: the
-/// process may lack descriptors or permissions.
+/// Only a failed read means that data is lost. A file that cannot be opened may be intact, because the process may lack
+/// descriptors or permissions.
 fn is_data_loss(error: &ReadError) -> bool {
     matches!(
         error,
