@@ -78,13 +78,13 @@ pub(crate) mod checks {
     use std::sync::atomic::{AtomicU64, Ordering};
 
     counters! {
-        /// What the integrity checks of log, queues and index have done since the store was opened. They are separate
-        /// from `Counters`, because adding fields to that public type would break programs that construct it.
+        /// Totals of the integrity checks since the store was opened. They are separate from `Counters`, because adding
+        /// fields to that public type would break programs that construct it.
         CheckCounters {
             /// Queue entries that disagreed with the log and were corrected.
             corrected_entries,
-            /// Damaged consume queues that were rebuilt at startup. A checksum mismatch in the file that lists the
-            /// queues counts as one queue.
+            /// Damaged consume queues that were rebuilt at startup. A wrong checksum of the queue list counts as one
+            /// queue.
             rebuilt_queues,
             /// Scrub: number of times a damaged key index was rebuilt.
             index_rebuilds,

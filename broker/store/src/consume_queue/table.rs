@@ -10,10 +10,10 @@
 //! 5. `truncate` removes the entries beyond the log's end.
 //! 6. `finish_recovery` keeps the offsets of damaged messages from being reused.
 //!
-//! A topic is deleted in one of two ways. If a journal record announces the deletion, `delete_below` is enough, since a
-//! restart replays that record. Without such a record, recovery can learn of the deletion only from the queue list. The
-//! store then calls `begin_deletion`, persists the list (or calls `cancel_deletion` if that fails), restarts the
-//! topic's queue offsets at 0, and calls `delete_topics`.
+//! A topic is deleted in one of two ways. If the deletion has a journal record, `delete_below` is enough, because a
+//! restart replays that record. Otherwise recovery can learn of the deletion only from the queue list. So the store
+//! calls `begin_deletion`, persists the list (or calls `cancel_deletion` if that fails), restarts the topic's queue
+//! offsets at 0, and calls `delete_topics`.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -38,13 +38,13 @@ use crate::io::Disk;
 use crate::offset::{PhysicalOffset, QueueOffset};
 use crate::record_location::RecordPlace;
 
-/// Up to this many queues are synced one by one. If there are more, the whole file system is synced, which costs the
-/// file system one commit instead of one for each file.
+/// Up to this many queues are synced one by one. With more, the whole file system is synced, which costs it one commit
+/// instead of one per file.
 const MAX_INDIVIDUAL_SYNCS: usize = 16;
 
 /// A flush of many queues starts the writeback of each, and waits for the disk after this many. Each queue costs a
-/// random write, and the disk performs a sync of the commit log only after all earlier writes. A long backlog of writes
-/// would therefore delay sends.
+/// random write, and the disk syncs the commit log only after all earlier writes. A long backlog of writes would
+/// therefore delay sends.
 pub(super) const WRITEBACK_BATCH_QUEUES: usize = 128;
 
 /// A flush syncs the file system after each batch of this many queues. That sync writes all their inodes at once, so a
@@ -88,7 +88,7 @@ impl ConsumeQueues {
     /// log offset `trusted` are known to be on disk. Returns the topics that have a folder without queues.
     ///
     /// # Errors
-    /// [`StoreError::FileSize`] when files of another size setting are found, or when the disk fails.
+    /// [`StoreError::FileSize`] if the files were written with another file size, or an I/O error.
     pub fn load(&self, clean: bool, trusted: i64) -> Result<Vec<String>, StoreError> {
         let disk = &*self.segment_io.disk;
         let folders = |path: &Path| -> Result<Vec<String>, StoreError> {
@@ -148,7 +148,7 @@ impl ConsumeQueues {
     }
 
     /// Hides a topic's messages below a log offset, until the store is closed. A `low_watermark` of 0 removes the
-    /// topic's watermark, as is needed after the topic is deleted.
+    /// watermark, which a topic's deletion requires.
     pub(crate) fn set_low_watermark(
         &self,
         topic: &str,
@@ -227,9 +227,9 @@ impl ConsumeQueues {
             Ok(())
         })?;
         let mut queue_list = self.queue_list.lock();
-        // Recovery takes an entry as proof that the log once reached its record. So sync, to keep a power cut from
-        // bringing erased entries back. Also sync if the log is truncated on request (`set_truncation_offset`): an
-        // interrupted earlier attempt may have erased entries without a sync.
+        // Sync so that a power cut cannot bring erased entries back, because recovery takes an entry as proof that the
+        // log once reached its record. Also sync if the log is truncated on request (`set_truncation_offset`), because
+        // an interrupted earlier attempt may have erased entries without a sync.
         if needs_sync.into_inner() || queue_list.is_truncating() {
             self.sync_file_system()?;
             self.all().iter().for_each(|q| q.set_flushed_if_unchanged());
@@ -302,9 +302,9 @@ impl ConsumeQueues {
         Ok(())
     }
 
-    /// The last step of recovery. `damage_end` is the end of the log's last damaged range. If a queue's last record
-    /// ends before `damage_end`, the damage may have destroyed later messages of that queue. Such a queue is padded
-    /// with fillers, so that their offsets are not reused. Returns how many damaged queues recovery has found.
+    /// The last step of recovery. `damage_end` is the end of the log's last damaged range. A queue whose last record
+    /// ends before it may have lost later messages to the damage. Such a queue is padded with fillers, so that the
+    /// offsets of those messages are not reused. Returns how many damaged queues recovery has found.
     pub(crate) fn finish_recovery(&self, damage_end: i64, log_end: i64) -> Result<u64, StoreError> {
         let mut queue_list = self.queue_list.lock();
         let is_before_damage = |queue: &ConsumeQueue| queue.physical_end() < damage_end;
@@ -325,8 +325,8 @@ impl ConsumeQueues {
             is_outdated |= queue.max_offset() < end.next || queue.physical_end() < end.physical;
         }
         if is_outdated && queue_list.topics_to_rebuild().is_empty() {
-            // The list still records more entries than the truncated queues have, so rewrite it. A failure is harmless:
-            // after another crash these queues would only be rebuilt needlessly.
+            // Rewrite the list, because it records more entries than the truncated queues have. A failure is harmless:
+            // another crash would only cause a needless rebuild of these queues.
             let _ = queue_list.write(&*self.segment_io.disk, &self.all());
         }
         Ok(queue_list.damaged_count)
@@ -361,7 +361,6 @@ impl ConsumeQueues {
         self.deleted.read().get(topic).copied()
     }
 
-    /// Whether the messages of a topic below this offset are known to be deleted.
     pub(crate) fn is_deleted(&self, topic: &str, below: i64) -> bool {
         self.deleted_below(topic) >= Some(below)
     }
@@ -374,7 +373,7 @@ impl ConsumeQueues {
         if queues.is_empty() {
             return Ok(());
         }
-        // Try to record the deletion before removing files. Otherwise recovery after a crash would take the queues for
+        // Try to record the deletion before removing files. Otherwise recovery after a crash would consider the queues
         // lost, and scan the whole log for them.
         let _ = self.write_queue_list();
         queues.iter().try_for_each(|q| self.delete(q, below))?;
@@ -395,7 +394,7 @@ impl ConsumeQueues {
         Deletions::from_queue_list(checkpoint, &self.queue_list.lock(), on_disk)
     }
 
-    /// Whether files of a queue are missing or not usable, so that the whole log must be searched for its records.
+    /// Whether any queue has to be rebuilt from the whole log.
     pub fn lacks_any(&self) -> bool {
         self.queue_list.lock().needs_rebuild()
     }
@@ -441,7 +440,7 @@ impl ConsumeQueues {
         self.try_for_each_queue(|q| q.raise_min(log_min))
     }
 
-    /// Removes the deletions that no longer concern any message.
+    /// Forgets the deletions whose messages have all expired from the log.
     pub(crate) fn prune_deletions(&self, log_min: i64) {
         self.queue_list.lock().prune_deletions(log_min);
     }
@@ -454,9 +453,9 @@ impl ConsumeQueues {
         unflushed.retain(|q| q.has_unflushed(min_entries));
         if unflushed.len() <= MAX_INDIVIDUAL_SYNCS {
             unflushed.iter().try_for_each(|q| q.flush())?;
-            // The cache of open files may have closed a file before it was synced, and the kernel may then forget that
-            // a write to it failed. Only a sync of the whole file system still reports the failure. Do that in a
-            // complete flush (`min_pages == 0`), because a checkpoint relies on it.
+            // If the cache of open files has closed a file before it was synced, the kernel may forget that a write to
+            // it failed. Only a sync of the whole file system still reports the failure. A complete flush
+            // (`min_pages == 0`) needs that sync, because a checkpoint relies on the flush.
             let has_closed_files = self.segment_io.open_files.evictions()
                 != self.synced_evictions.load(Ordering::Relaxed);
             if min_pages == 0 && has_closed_files {
@@ -489,7 +488,7 @@ impl ConsumeQueues {
         Ok(())
     }
 
-    /// Syncs the files of all queues and of their extensions, with one call for each of the two folders.
+    /// Syncs the files of all queues and of their extensions.
     fn sync_file_system(&self) -> Result<(), StoreError> {
         let (disk, evictions) = (
             &self.segment_io.disk,
@@ -545,9 +544,9 @@ impl ConsumeQueues {
         topics.iter().for_each(|t| queue_list.cancel_deletion(t));
     }
 
-    /// Deletes topics, each given with the log offset below which it is deleted. The log below that offset must be on
-    /// disk. Queues with later records are kept. Afterwards no older record gets into a queue again, not even after a
-    /// power cut. Returns the number of deleted queues.
+    /// Deletes each topic below its given log offset, up to which the log must be on disk. Queues with later records
+    /// are kept. Afterwards no older record can enter a queue again, even after a power cut. Returns the number of
+    /// deleted queues.
     pub(crate) fn delete_topics(&self, topics: &[(&str, i64)]) -> Result<usize, StoreError> {
         let mut deleted = Vec::new();
         {
@@ -563,7 +562,7 @@ impl ConsumeQueues {
             if deleted.is_empty() {
                 return Ok(0);
             }
-            // Write this before the first file is deleted, so that a topic is deleted completely or not at all.
+            // Write the list before deleting any file, so that a topic is deleted completely or not at all.
             queue_list.write(&*self.segment_io.disk, &self.all())?;
         }
         for (topic, below, queues) in &deleted {
@@ -584,7 +583,6 @@ impl ConsumeQueues {
         Ok(())
     }
 
-    /// The folders of queues and of their extensions.
     fn folders(&self) -> impl Iterator<Item = &Path> {
         let ext = self.settings.ext.as_ref().map(|e| e.folder.as_path());
         std::iter::once(self.settings.folder.as_path()).chain(ext)

@@ -12,9 +12,9 @@
 //! 4. [`ConsumeQueue::truncate`] removes entries of records that the log no longer has, and erases old bytes after the
 //!    end, which a later recovery would take for entries.
 //!
-//! A store may have far more queues than open files, so these steps open no file if the queue's *tail*, its last
-//! entries in memory, is enough. Before they search or change the files, they write the buffered entries if the disk
-//! has room (`write_if_room`).
+//! A store may have far more queues than open files, so these steps open no file if the queue's in-memory tail is
+//! enough. Before they search or change the files, they write the buffered entries if the disk has room
+//! (`write_if_room`).
 
 use std::ops::Range;
 use std::sync::atomic::Ordering;
@@ -107,7 +107,6 @@ impl ConsumeQueue {
         predicate: impl Fn(&QueueEntry) -> bool,
     ) -> Result<Option<QueueEntry>, StoreError> {
         let per_file = self.entries_per_file();
-        // Search back to the first entry of the file before the one that holds entry `before - 1`.
         let lowest =
             (before - 1 - (before - 1).rem_euclid(per_file) - per_file).max(self.stored_min());
         let mut bytes = Vec::new();
@@ -128,7 +127,7 @@ impl ConsumeQueue {
         Ok(None)
     }
 
-    /// The first message in `[from, to)` and its offset. Skips filler.
+    /// The first message in `[from, to)`, and its queue offset. Skips fillers.
     fn next_message(&self, from: i64, to: i64) -> Result<Option<(i64, QueueEntry)>, StoreError> {
         let mut bytes = Vec::new();
         let mut next = from;
@@ -145,9 +144,9 @@ impl ConsumeQueue {
         Ok(None)
     }
 
-    /// As [`Self::next_message`], but skips an entry whose physical offset is out of order with that of an adjacent
-    /// entry. One of the two is damaged, and would mislead a binary search. `end` is the end of the queue; entries from
-    /// there on are not compared.
+    /// As [`Self::next_message`], but skips an entry whose physical offset is out of order with a neighbour's. One of
+    /// the two is damaged, and would mislead a binary search. `end` is the end of the queue, and entries from there on
+    /// are not compared.
     fn next_ordered_message(
         &self,
         mut queue_offsets: Range<i64>,
@@ -176,7 +175,7 @@ impl ConsumeQueue {
     /// offset `to`.
     fn end_after_truncation(&self, physical_offset: i64, to: i64) -> Result<i64, StoreError> {
         let mut queue_offset = self.first_at_or_after(physical_offset, to)?;
-        // If only filler follows, keep it: its queue offsets remain in use.
+        // If only fillers follow, keep them, because their queue offsets remain in use.
         if self.next_message(queue_offset, to)?.is_none() {
             queue_offset = to;
         }
@@ -222,9 +221,9 @@ impl ConsumeQueue {
         Ok(low)
     }
 
-    /// Finishes the search of `first_at_or_after` in `remaining` with one read. It also reads the entry on each side of
-    /// `remaining`, but none from `end` on. Returns `None` unless all these entries lie in one file and are messages in
-    /// log order.
+    /// Finishes the search of `first_at_or_after` with one read. The read covers `remaining` and one entry on each
+    /// side, but none from `end` on. Returns `None` unless all these entries lie in one file and are messages in log
+    /// order.
     fn search_page(
         &self,
         physical_offset: i64,
@@ -262,7 +261,7 @@ impl ConsumeQueue {
         Ok(())
     }
 
-    /// Moves the end back to `queue_offset`, unless this or a later offset has a message. Returns whether it did.
+    /// Moves the end back to `queue_offset`, unless a message has that offset or a later one. Returns whether it did.
     ///
     /// A queue whose files were lost keeps its previous end offset. If the log was truncated too, a slave may then
     /// receive records with lower queue offsets from its master, and the queue must accept them.
@@ -286,9 +285,9 @@ impl ConsumeQueue {
         Ok(true)
     }
 
-    /// Removes the entries of records that end after `physical_offset`, the new end of the log, and erases any stale
-    /// bytes after the queue's new end. Returns whether the files need a sync. They do if this call has erased bytes,
-    /// or if the last run crashed and may have left such an erasure unsynced.
+    /// Removes the entries of records that end after `physical_offset`, the new end of the log, and erases stale bytes
+    /// after the queue's new end. Returns whether the files need a sync, because this call has erased bytes or a
+    /// crashed run may have left an erasure unsynced.
     pub(super) fn truncate(&self, physical_offset: i64) -> Result<bool, StoreError> {
         let mut writer = self.writer.lock();
         let keeps_all = writer.ends_by(physical_offset);
@@ -311,8 +310,8 @@ impl ConsumeQueue {
             true => max,
             false => self.end_after_truncation(physical_offset, max)?,
         };
-        // The files had more entries than recovery has added again. Remember their end, so that those queue offsets are
-        // not reused.
+        // The files had more entries than the replay has added. Remember their end, so that those queue offsets are not
+        // reused.
         if writer.on_disk.end > max {
             writer.next_before_restart =
                 self.end_after_truncation(physical_offset, writer.on_disk.end)?;
@@ -346,9 +345,8 @@ impl ConsumeQueue {
         Ok(entries(&bytes).next())
     }
 
-    /// Appends to `out` the position and size of this queue's records that start in the log range `range`, even if
-    /// `rewind` has left their entries beyond the queue's end. Recovery uses them to find the next record after a
-    /// damaged one.
+    /// Appends to `out` the position and size of this queue's records that start in `range`, even if `rewind` has left
+    /// their entries beyond the queue's end. Recovery uses them to find the next record after a damaged one.
     pub(super) fn record_starts(
         &self,
         range: &Range<PhysicalOffset>,

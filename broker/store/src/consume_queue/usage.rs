@@ -50,7 +50,7 @@ pub struct QueueUsage {
 }
 
 impl QueueUsage {
-    /// Estimates the usage from the record sizes that the queue has summed up in memory. Reads no file.
+    /// Estimates the usage from the record sizes that the queue has summed in memory. Reads no file.
     #[must_use]
     pub fn from_memory(queue: &ConsumeQueue) -> Self {
         let writer = queue.writer.lock();

@@ -3,8 +3,8 @@
 //!
 //! - `damaged` lists the ranges that the consume queues omit. Fields: first offset, end offset, topic, queue id, queue
 //!   offset, reason. An unknown topic, queue id or queue offset is written as `-`.
-//! - `unrepaired` lists the ranges that are waiting to be repaired with a copy from another replica. They may lie
-//!   beyond the end of the log. Fields: first offset, end offset.
+//! - `unrepaired` lists the ranges that wait for a copy from another replica. They may lie beyond the end of the log.
+//!   Fields: first offset, end offset.
 //!
 //! A range that is in `damaged` but not in `unrepaired` is given up for good.
 

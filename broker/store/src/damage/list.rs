@@ -1,6 +1,6 @@
-//! The list of all known damaged ranges (*parts*) of the commit log, with the repair state of each. The broker decides
-//! what happens to a part: it waits for an intact copy from another member of its broker set, or gives the part up.
-//! Readers consult the list, and report offsets at which they find no intact record.
+//! The known damaged parts of the commit log, with the repair state of each. The broker decides whether to wait for an
+//! intact copy from another member of its set, or to give a part up. Readers consult the list, and report offsets at
+//! which they find no intact record.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -31,11 +31,10 @@ pub enum DamageState {
     /// Was `Waiting`, but no copy was found. Readers skip the part, and the repair is tried again after a restart.
     Skipped,
     /// Found by recovery at startup, and waiting for a copy. Recovery has built the queues without the part, so a
-    /// repair needs the store to be reopened. Until then the broker must not become master: new messages would take the
-    /// queue offsets of the missing ones.
+    /// repair requires reopening the store. Until then the broker must not become master, because new messages would
+    /// take the queue offsets of the missing ones.
     Unrepaired,
-    /// The range that is missing at the end of the log after recovery. It waits for a copy as an `Unrepaired` part
-    /// does.
+    /// Missing from the end of the log after recovery. Waits for a copy as an `Unrepaired` part does.
     LostEnd,
     /// Accepted as lost. The queues omit the part permanently.
     GivenUp,
@@ -103,7 +102,7 @@ pub struct DamageList {
 impl UnwindSafe for DamageList {}
 
 impl DamageList {
-    /// Loads the list from two files of ranges. A part's state follows from which files list it:
+    /// Loads the list from its two files. A part's state follows from which files list it:
     ///
     /// - Only `damaged`: `GivenUp`.
     /// - Both `damaged` and `unrepaired`: `Unrepaired`.
@@ -291,9 +290,8 @@ impl DamageList {
     /// Updates the list after recovery, and saves it. Within the scanned range, the newly found parts replace the
     /// listed ones. Parts before `log_min` are forgotten.
     ///
-    /// A replicated store can still get a copy of a damaged part, so it passes `Unrepaired` as `state_of_new_parts`. If
-    /// its log is known to have been longer than the recovered end, `lost_end` is the missing range. A standalone store
-    /// passes `GivenUp` and `None`.
+    /// A replicated store can still get a copy of a damaged part, so it passes `Unrepaired` as `state_of_new_parts`,
+    /// and its lost end if it has one. A standalone store passes `GivenUp` and `None`.
     pub(crate) fn apply_recovery_report(
         &self,
         report: &RecoveryReport,

@@ -12,8 +12,8 @@ use crate::offset::{PhysicalOffset, QueueOffset};
 
 pub use list::DamageList;
 
-/// Disks write or lose whole sectors, and a lost sector reads as zeros. So if a crash *tears* a write, a field of the
-/// record has zeros at its start or end, or at least this many consecutive zeros inside.
+/// Disks write or lose whole sectors, and a lost sector reads as zeros. So a torn write leaves zeros at the start or
+/// end of a record's field, or at least this many consecutive zeros inside it.
 pub(crate) const SECTOR_SIZE: usize = 512;
 
 /// Whether a record's encoded message properties look like a torn write: they are not UTF-8, start or end with a zero

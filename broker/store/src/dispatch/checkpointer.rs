@@ -16,8 +16,8 @@ use crate::index::Index;
 use crate::read::Reader;
 use crate::signal::Signal;
 
-/// After this many dispatched bytes, a checkpoint is written before its interval is over, to limit how much of the log
-/// recovery has to read after a crash.
+/// After this many dispatched bytes, a checkpoint is written early, to limit how much of the log recovery reads after a
+/// crash.
 const CHECKPOINT_BYTES: i64 = 1 << 30;
 
 #[derive(Debug)]
@@ -120,7 +120,7 @@ impl Checkpointer {
         }
     }
 
-    /// Writes everything that is dispatched to disk, and then the checkpoint.
+    /// Syncs everything that is dispatched, and then writes the checkpoint.
     pub(crate) fn flush_all(&self) -> Result<(), StoreError> {
         // Read the position before flushing: entries dispatched during the flush may not reach the disk, so the
         // checkpoint must not cover them.

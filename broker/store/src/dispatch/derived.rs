@@ -6,8 +6,8 @@
 //! 3. Recovery scans the log. It shows each intact record to `see`, and each damaged one to `see_damaged`. `accept`
 //!    gives a replayed record its queue entry, unless `is_deleted` says that the record's topic was deleted. If the log
 //!    is damaged, `record_starts` tells the scan where records begin according to the queues.
-//! 4. In a replicated store, `undo_deletions` revokes a topic's deletion if the log has lost the journal record of that
-//!    deletion. If it revokes any, the whole log is replayed.
+//! 4. In a replicated store, `undo_deletions` undoes the deletions of topics whose journal records the log has lost. If
+//!    there are any, the whole log is replayed.
 //! 5. `truncate` removes the entries beyond the end of the log, and `next_offsets` says where appends continue.
 //!
 //! The index adds missing records by itself after the store is open.
@@ -79,7 +79,7 @@ impl Derived for DerivedData<'_> {
         was_clean_shutdown: bool,
         checkpoint: &CheckpointContent,
     ) -> Result<(), StoreError> {
-        // Only mini-MQ writes log offsets to the checkpoint. So `dispatched` is `None` if RocketMQ 4.9.8 ran on this
+        // Only mini-MQ writes log offsets to the checkpoint, so `dispatched` is `None` if RocketMQ 4.9.8 ran on this
         // store last.
         let checkpoint_offsets = checkpoint.flushed_offset.zip(checkpoint.dispatched_offset);
         let dispatched = checkpoint_offsets.map(|(flushed, dispatched)| flushed.min(dispatched));
@@ -105,7 +105,7 @@ impl Derived for DerivedData<'_> {
             }
             _ => {}
         }
-        // Read the journal's queue only here, after loading has dropped damaged queues. The last entry of a damaged
+        // Read the journal's queue only after loading has dropped damaged queues, because the last entry of a damaged
         // queue could refer to a record that never existed.
         self.pre_recovery = PreRecoveryState {
             flushed: checkpoint.flushed_offset.unwrap_or(0),
@@ -167,11 +167,11 @@ impl Derived for DerivedData<'_> {
         }
         let (deletions, log_min) = (&self.deletions, self.log_min);
         // `add_to_queue` may have to empty a queue for a recreated topic. It does so only if all of the queue's records
-        // end at or below the log offset that `restart_below` returns:
+        // end at or below the limit that `restart_below` returns:
         //
-        // - Normally that offset is the start of the log, so only messages that retention has deleted are dropped.
-        // - If the offset of the topic's deletion is uncertain, as after a crash during the deletion, recovery itself
-        //   may have filled the queue with records of the deleted topic. Then there is no limit.
+        // - Normally the limit is the start of the log, so only messages that retention has deleted are dropped.
+        // - There is no limit if the offset of the topic's deletion is uncertain, as after a crash during the deletion.
+        //   Recovery itself may then have filled the queue with records of the deleted topic.
         let restart_below = |topic: &str| match deletions.may_span_deletion(topic) {
             true => i64::MAX,
             false => log_min,
