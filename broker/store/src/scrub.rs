@@ -32,8 +32,8 @@ const ENTRIES_PER_READ: i64 = 128;
 pub struct ScrubPass {
     /// The range of the log that is not checked yet. It starts at a record boundary.
     remaining: Range<i64>,
-    /// The pending checks of the index's hash chains. An index file gets one when the pass has checked all the records
-    /// that the file refers to.
+    /// The pending checks of the index's hash chains. An index file is checked once the pass has covered all the
+    /// records that it refers to.
     chain_checks: Vec<ChainCheck>,
     /// The index is rebuilt at most once in a pass. On a disk that loses writes, each step would otherwise rebuild it.
     has_rebuilt_index: bool,
@@ -77,8 +77,8 @@ impl ScrubPass {
         self.remaining.is_empty() && self.chain_checks.is_empty()
     }
 
-    /// Checks roughly as many bytes as asked for, and returns the actual number. Damage in the log is listed for
-    /// repair, queue entries are corrected, and a damaged index is rebuilt.
+    /// Checks roughly `bytes` bytes, and returns the actual number. Damage in the log is listed for repair, queue
+    /// entries are corrected, and a damaged index is rebuilt.
     ///
     /// # Errors
     /// When a queue or the index cannot be checked or corrected. The next call continues after the failed step.
@@ -124,8 +124,7 @@ impl ScrubPass {
         // If the position is not saved, a restart only repeats a part of the work.
         let _ = save_position(store, next);
         if let Some(indexer) = indexer {
-            // Schedule a chain check for each index file whose last record lies in the checked range. The last step of
-            // the pass does so for all remaining files.
+            // The last step of the pass schedules the checks of all remaining index files.
             self.chain_checks = indexer
                 .index
                 .chain_checks(&(from..next.unwrap_or(i64::MAX)));
@@ -169,7 +168,6 @@ struct EntryCheck<'a> {
     blocks: BTreeMap<*const ConsumeQueue, Block>,
 }
 
-/// The entries of a queue that were read last.
 struct Block {
     queue: Arc<ConsumeQueue>,
     offsets: Range<i64>,

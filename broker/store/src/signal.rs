@@ -6,18 +6,18 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 
-/// A condition variable for both threads and async tasks. The condition that they wait for reads atomics that belong to
-/// the caller. After changing those atomics, call [`Signal::notify`].
+/// A condition variable for both threads and async tasks. The awaited condition reads the caller's own atomics. After
+/// changing them, call [`Signal::notify`].
 #[derive(Debug, Default)]
 pub struct Signal {
     waiter_count: AtomicUsize,
-    /// The wakers of the waiting tasks. This mutex is also the one that threads use with `condvar`.
+    /// The wakers of the waiting tasks. Threads use this mutex with `condvar`.
     wakers: Mutex<Vec<Waker>>,
     condvar: Condvar,
 }
 
 impl Signal {
-    /// Wakes all waiting threads and tasks. If there are none, this costs only a fence and an atomic load.
+    /// Wakes all waiting threads and tasks.
     pub fn notify(&self) {
         // Pairs with the fences in `wait` and `poll`, so that no wakeup is lost: either the waiter sees the caller's
         // change, or this thread sees the waiter in `waiter_count`.

@@ -1,5 +1,5 @@
-//! Determines the sizes of a store's files. They are fixed when the first files are created. If the configuration later
-//! contains other sizes, the files keep theirs, and a warning is logged.
+//! Determines the sizes of a store's files. The sizes are fixed when the first files are created, so a later change of
+//! the configuration only causes a warning.
 
 use std::path::Path;
 
@@ -82,7 +82,7 @@ fn log_files(config: &StoreConfig, disk: &dyn Disk) -> Result<Vec<(i64, u64)>, S
     Ok(files)
 }
 
-/// Returns the length of the longest log file, if even that one is shorter than the file size that the store would use
+/// Returns the length of the longest log file, if all log files are shorter than the file size that the store would use
 /// with this configuration. Recovery would extend such files.
 ///
 /// # Errors
@@ -97,16 +97,15 @@ fn longest(files: &[(i64, u64)]) -> u64 {
     files.iter().map(|(_, len)| *len).max().unwrap_or(0)
 }
 
-/// Whether no file is longer than `size`, and every file starts at a multiple of it. Files may be shorter, because a
-/// crash can leave a short file.
+/// Files may be shorter than `size`, because a crash can leave a short file.
 fn fits(size: u64, files: &[(i64, u64)]) -> bool {
     files
         .iter()
         .all(|(base, len)| *len <= size && base.unsigned_abs().is_multiple_of(size))
 }
 
-/// The commit log's file size: the configured size if it fits the existing files, otherwise the longest file's length
-/// if that fits. If neither fits, the configured size.
+/// Prefers the configured size. Takes the longest file's length only if that fits the existing files and the configured
+/// size does not.
 fn log_file_size(config: &StoreConfig, disk: &dyn Disk) -> Result<u64, StoreError> {
     let files = log_files(config, disk)?;
     let longest = longest(&files);
@@ -121,9 +120,9 @@ fn log_file_size(config: &StoreConfig, disk: &dyn Disk) -> Result<u64, StoreErro
 /// The file size of the consume queues in `folder`: the configured size if any file has it or there are no files,
 /// otherwise the longest file's length.
 ///
-/// Recovery erases the end of a file by shortening it for a moment, and a crash can leave it short. The length of a
-/// single file is therefore weak evidence: if no other file has the longest length, the configured size is kept as long
-/// as it fits the files.
+/// Recovery erases the end of a file by shortening it for a moment, so a crash can leave it short. A single file's
+/// length is therefore weak evidence. If only one file has the longest length, the configured size is kept as long as
+/// it fits the files.
 fn queue_file_size(disk: &dyn Disk, folder: &Path, configured: u64) -> Result<u64, StoreError> {
     let folders = |path: &Path| -> Result<_, StoreError> {
         let entries = list(disk, path)?.into_iter();

@@ -25,8 +25,8 @@ pub(crate) fn with_checksum(lines: &str) -> String {
 pub(crate) fn split_checksum(text: &str) -> (&str, ChecksumStatus) {
     let last_line_at = text.trim_end().rfind('\n').map_or(0, |at| at + 1);
     let (lines, last_line) = text.split_at(last_line_at);
-    // The file `queues` has tab-separated lines that begin with a topic name, and a topic may be called `sum`. Such a
-    // line has more than two fields, so it is not mistaken for the checksum.
+    // A line of the file `queues` begins with a topic name, which may be `sum`. Such a line has more than two fields,
+    // so it is not mistaken for the checksum.
     let stated = last_line.trim_end().strip_prefix("sum\t");
     let Some(stated) = stated.filter(|stated| !stated.contains('\t')) else {
         return (text, ChecksumStatus::Missing);

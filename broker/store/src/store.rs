@@ -66,8 +66,8 @@ const KEPT_TOPICS: [&str; 5] = [
     name::JOURNAL_TOPIC,
 ];
 
-/// System topics that hold delayed or transactional messages destined for other topics. While they have messages, a
-/// topic's deletion must be recorded even if that topic has no queues, because some of the messages may be for it.
+/// System topics that hold delayed or transactional messages for other topics. While they have messages, the deletion
+/// of a topic must be recorded even if it has no queues, because some of those messages may be for it.
 const STAGING_TOPICS: [&str; 4] = [
     name::TIMER_TOPIC,
     name::SCHEDULE_TOPIC,
@@ -264,8 +264,8 @@ impl Store {
     pub fn dispatch_appended(&self) {
         self.log().notify_flusher();
         self.dispatcher.dispatch_here();
-        // Wake the threads that wait for the log to grow. That needs a memory fence, which `dispatch_here` has already
-        // executed; a second one would cost each send some nanoseconds.
+        // Wake the threads that wait for the log to grow. `dispatch_here` has already executed the necessary memory
+        // fence, and a second one would cost each send some nanoseconds.
         self.log().extended().notify_after_fence();
     }
 
@@ -340,8 +340,7 @@ impl Store {
             return Ok(());
         }
         // The topic may have been created again and have new messages, so its queue offsets cannot simply be reset
-        // to 0. Recompute them with dispatch paused (`skip_deleted_topic`) and appends blocked (`with_queue_offsets`).
-        // The result is false if there are no messages to delete.
+        // to 0. Recompute them with dispatch paused and appends blocked.
         let recompute =
             |offsets: &mut QueueOffsets| self.recompute_next_offsets(topic, below, offsets);
         let locked = || self.log_store.with_queue_offsets(recompute);
@@ -365,8 +364,7 @@ impl Store {
         let queues = self.queues.of_topic(topic);
         let is_used = |topic: &&str| !self.queues.of_topic(topic).is_empty();
         let mut has_messages = !queues.is_empty() || STAGING_TOPICS.iter().any(is_used);
-        // Collect the next offsets of the recreated topic: from its queues, then from the records that are not
-        // dispatched yet.
+        // The recreated topic's next offsets come from its queues, and from the records that are not dispatched yet.
         let mut recreated_offsets = QueueOffsets::default();
         for queue in queues
             .iter()
@@ -400,8 +398,8 @@ impl Store {
         // The log offset at which a topic's queue offsets restart separates its deleted messages from its new ones.
         let forget = |topic: &&str| self.log_store.forget_topic(topic);
         let below: Vec<_> = topics.iter().map(forget).collect();
-        // Flush before recording these log offsets. Otherwise a power cut could shorten the log, and new messages would
-        // be written below them and count as deleted.
+        // Flush before recording these log offsets. Otherwise a power cut could shorten the log, so that new messages
+        // would lie below the offsets and count as deleted.
         self.log_store.flush()?;
         // Wait until the old messages are dispatched. Otherwise they would create the queues again.
         let last_deletion = below.iter().max().copied().unwrap_or(PhysicalOffset(0));
@@ -414,10 +412,9 @@ impl Store {
         self.queues.delete_topics(&topics)
     }
 
-    /// Records on disk that the topics are being deleted. This must happen before their queue offsets restart at 0. In
-    /// the log, the only sign of the deletion is a new message with queue offset 0. If a power cut lost that message
-    /// but kept the following one, recovery could not tell that the kept message belongs to a new topic of the same
-    /// name.
+    /// Records on disk that the topics are being deleted. This must happen before their queue offsets restart at 0,
+    /// because the log's only sign of the deletion is a new message with queue offset 0. If a power cut lost that
+    /// message but kept the next one, recovery could not tell that the kept message belongs to a new topic.
     fn begin_deletion(&self, topics: &[&str]) -> Result<(), StoreError> {
         self.log_store.flush()?;
         let from = self.log().flushed_offset();

@@ -1,5 +1,4 @@
-//! Measures the fsyncs of the commit log, so that the broker can detect a slow or hung disk. It reports how long recent
-//! syncs took, and how far a running sync is past a deadline that depends on its size.
+//! Measures the fsyncs of the commit log, so that the broker can detect a slow or hung disk.
 //!
 //! The *wait* estimates how long syncs hold up a send that arrives at a random moment. It is the sum of the syncs'
 //! squared durations, divided by the length of the period. The *recurring wait* leaves out isolated slow syncs.
@@ -16,7 +15,7 @@ use parking_lot::Mutex;
 const NANOS_PER_BYTE: u64 = 100;
 /// Syncs that start within this time are aggregated in one bucket, since there may be thousands a second.
 const BUCKET_WIDTH: Duration = Duration::from_millis(250);
-/// The reported [`SyncTimes`] cover at least `MIN_WINDOW` and `MIN_SYNCS` syncs, so that one short stall does not
+/// The reported [`SyncTimes`] cover at least this long and at least `MIN_SYNCS` syncs, so that one short stall does not
 /// dominate them.
 const MIN_WINDOW: Duration = Duration::from_secs(3);
 const MIN_SYNCS: u32 = 3;
@@ -24,8 +23,8 @@ const MIN_SYNCS: u32 = 3;
 const MAX_AGE: Duration = Duration::from_secs(30);
 /// The recurring wait leaves out this many of the worst buckets, as accidents.
 const ACCIDENTAL_STALLS: usize = 2;
-/// The recurring wait is at most the longest sync within this time before the end of the newest one. So it falls as
-/// soon as the disk recovers.
+/// The recurring wait is capped at the longest sync in this window, which ends with the newest sync. So the wait falls
+/// as soon as the disk recovers.
 const LATEST_SYNCS_WINDOW: Duration = Duration::from_secs(1);
 /// A sync that was overdue for this long has stalled, whatever its size.
 const STALL: Duration = Duration::from_secs(1);
@@ -122,7 +121,7 @@ impl SyncMonitor {
         !self.0.lock().running_deadlines.is_empty()
     }
 
-    /// How long the oldest running sync is overdue.
+    /// How far the most overdue running sync is past its deadline.
     pub fn stall(&self, now: Duration) -> Duration {
         let oldest = self.0.lock().running_deadlines.iter().copied().min();
         oldest.map_or(Duration::ZERO, |due| now.saturating_sub(due))
@@ -166,8 +165,8 @@ impl SyncMonitor {
         means.get(means.len() / 2).copied()
     }
 
-    /// Discards the times of the finished syncs, but keeps the buckets in which a sync has stalled, so that repeated
-    /// stalls still show in the recurring wait.
+    /// Discards the times of the finished syncs. Keeps the buckets in which a sync has stalled, so that repeated stalls
+    /// still show in the recurring wait.
     pub fn reset_times(&self) {
         let buckets = &mut self.0.lock().buckets;
         buckets.retain(|bucket| bucket.has_stalled);
@@ -178,8 +177,7 @@ impl SyncMonitor {
     }
 }
 
-/// Adds the wait and the recurring wait to `times`. `recent` are the buckets of at least `MIN_WINDOW`, the newest
-/// first.
+/// `recent` has the newest bucket first, and covers at least `MIN_WINDOW`.
 fn with_waits(times: SyncTimes, recent: &[&Bucket]) -> SyncTimes {
     let (start, end) = (recent[recent.len() - 1].start, recent[0].end);
     let mut squares = Vec::from_iter(recent.iter().map(|bucket| bucket.squares));

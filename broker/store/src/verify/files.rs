@@ -30,7 +30,6 @@ pub struct StoreSizes {
 /// The `(start offset, length, path)` of each file of the log, of one queue or of its extension, sorted by offset.
 pub(super) type Files = Vec<(i64, u64, PathBuf)>;
 
-/// The files of a store, and their sizes.
 #[derive(Debug)]
 pub(super) struct Layout {
     pub(super) sizes: StoreSizes,
@@ -53,7 +52,6 @@ impl Layout {
             .collect()
     }
 
-    /// A file size that `options` does not give is inferred from the existing files.
     pub(super) fn of(root: &Path, options: &ReaderOptions) -> Result<Self, StoreError> {
         let folders = match options.commit_log_folders.as_slice() {
             [] => vec![root.join("commitlog")],
@@ -129,7 +127,6 @@ impl Layout {
     }
 }
 
-/// Refuses files that are too long or start at a wrong offset, and lists those that are too short.
 fn check_sizes(
     files: &Files,
     size: Option<u64>,

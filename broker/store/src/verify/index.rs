@@ -54,8 +54,7 @@ impl IndexCheck {
         self.counts
     }
 
-    /// Reads the next entry into `next`. At the end of a file, reports its inconsistencies and continues with the next
-    /// file.
+    /// Reads the next entry into `next`. Reports an index file's inconsistencies on reaching its end.
     fn advance(&mut self, findings: &mut Findings) -> Result<(), StoreError> {
         let Some(sizes) = self.sizes else {
             return Ok(());
@@ -131,8 +130,7 @@ impl IndexCheck {
                 None => self.skip_dangling_entry(findings)?,
             }
         }
-        // The remaining keys have no entry. If the index has no more entries at all, that only means that indexing lags
-        // behind.
+        // The remaining keys have no entry. If the index has no further entries, indexing merely lags behind.
         if self.next.is_none() {
             self.counts.behind += expected.len() as u64;
         } else if self.has_started {

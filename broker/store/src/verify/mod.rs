@@ -1,10 +1,9 @@
 //! Read-only access to a broker's store, for offline tools. A broker must not have the store open, unless the caller
 //! allows it. A *finding* is one problem that verification reports.
 //!
-//! [`StoreReader::open`] determines the sizes of the files from their names and lengths, so no configuration is needed.
-//! [`StoreReader::for_each_record`] visits every intact record. [`StoreReader::verify`] checks every record of the log,
-//! compares queues and index with it, and reports what a broker's next recovery would truncate, mark as damaged or
-//! rebuild.
+//! [`StoreReader::open`] needs no configuration. [`StoreReader::for_each_record`] visits every intact record.
+//! [`StoreReader::verify`] checks every record of the log, compares queues and index with it, and reports what a
+//! broker's next recovery would truncate, mark as damaged or rebuild.
 //!
 //! Nothing is written: files are opened for reading only, and the `lock` file is only queried.
 
@@ -209,7 +208,7 @@ impl StoreReader {
             stopped: false,
         };
         // After a crash, recovery rewrites queues and index from the checkpoint on, so findings in that part of the log
-        // are harmless. That does not hold if the checkpoint points into a missing file, which no crash explains.
+        // are harmless. The exception is a checkpoint that points into a missing file, which no crash explains.
         let files_end = self.layout.log.last().map_or(0, |file| file.end());
         let has_all_files = self
             .checkpoint
@@ -259,7 +258,7 @@ impl StoreReader {
         );
         let list = std::fs::read(self.root.join("queues"));
         // If the checkpoint has both offsets, mini-MQ ran last, and has listed its deletions in the file `queues`.
-        // Otherwise RocketMQ ran last. It leaves an empty consume queue folder for a deleted topic.
+        // Otherwise RocketMQ ran last, which leaves an empty consume queue folder for a deleted topic.
         match (flushed.and(dispatched), list) {
             (Some(_), Ok(list)) => {
                 let mut on_disk = QueueIdsByTopic::new();
@@ -291,8 +290,7 @@ impl StoreReader {
         self.layout.log.first().map_or(0, |file| file.base)
     }
 
-    /// Reads the whole log with the scan that a broker's recovery uses, so that both agree on what is damaged and where
-    /// the log ends. Each record goes to `verifier`.
+    /// Uses the same scan as a broker's recovery, so that both agree on what is damaged and where the log ends.
     fn scan(
         &self,
         verifier: &mut Verifier<'_>,
@@ -342,11 +340,9 @@ pub fn verify_and_show(
     reader.check(progress, observe)
 }
 
-/// Receives the records of the recovery scan. In a real recovery, the `Derived` implementation rebuilds the consume
-/// queues and the index from them. This one writes nothing.
+/// Receives the records of the recovery scan, and writes nothing.
 ///
-/// The scan calls `see` for each intact record, and then `accept`, unless the record's topic was deleted. There are two
-/// modes:
+/// It has two modes:
 ///
 /// - For `for_each_record`, `visit` is set. `see` passes each record to it, and nothing is compared.
 /// - For `verify`, `visit` is `None`. `accept` compares queues and index with the record, except for the records of
