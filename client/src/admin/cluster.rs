@@ -38,8 +38,8 @@ impl Admin {
     pub async fn cluster_info_at(&self, name_server: &str) -> Result<ClusterInfo> {
         let request = with_lookup_fields(Command::request(request::GET_BROKER_CLUSTER_INFO));
         let answer = self.call(name_server, request).await?;
-        // The answer also says whether it came through a gateway, and lists the brokers' fingerprints. Remember both
-        // only if the answer comes from one of the client's configured name servers.
+        // The answer also says whether it came through a gateway, and lists the brokers' fingerprints. Remember these
+        // only from the client's configured name servers.
         if self.core.name_servers.list().contains(&name_server.into()) {
             self.core.name_servers.record_answer(&answer);
         }
@@ -81,8 +81,8 @@ impl Admin {
         let request = Command::request(request::CONTROLLER_GET_METADATA_INFO);
         let answer = self.call(name_server, request).await?;
         let metadata: GetMetaDataResponse<'_> = header_of(name_server, &answer)?;
-        // If the leader itself has answered, and not through a gateway, return the address that was dialled, which is
-        // known to work. Behind a port mapping, the address that the leader advertises may lead to another cluster.
+        // If the leader itself has answered directly, return the dialled address, which is known to work. Behind a port
+        // mapping, the advertised address may lead to another cluster.
         if metadata.is_leader && !answer.ext.contains(GATEWAY_FIELD) {
             return Ok(Some(name_server.to_owned()));
         }

@@ -50,7 +50,7 @@ impl Admin {
 }
 
 /// Returns where each of a broker's configuration values comes from, such as its configuration file. `None` if the
-/// broker is too old to report that. Such a broker does not echo the header field `ORIGINS_FIELD`.
+/// broker is too old to report that.
 pub async fn key_origins(admin: &Admin, addr: &str) -> Result<Option<KeyOrigins>> {
     let request = Command::request(request::GET_BROKER_CONFIG).with_ext(ORIGINS_FIELD, "true");
     let answer = admin.call(addr, request).await?;

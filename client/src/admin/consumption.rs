@@ -22,8 +22,8 @@ use super::{Admin, Expression, PullRequest};
 use crate::Delivery;
 use crate::error::{Error, Result};
 
-/// The result of looking up the broker set that stores a message. A failed lookup does not end the tracking at once,
-/// because some `TrackState`s can be determined without the set.
+/// The broker set that stores a message. A failed lookup does not end the tracking at once, because some `TrackState`s
+/// can be determined without the set.
 pub(super) type BrokerSetLookup = Result<Option<BrokerData>>;
 
 /// Whether a group has consumed a message.
@@ -34,7 +34,8 @@ pub enum TrackState {
     /// The group's offset is past the message, but the group's tag expression, SQL expression or attached filter does
     /// not match it.
     ConsumedButFiltered,
-    /// The group's application pulls in its own loop and manages its offsets, so they do not show what it has consumed.
+    /// The group's application pulls in its own loop and manages its own offsets, so the offsets do not show what it
+    /// has consumed.
     Pull,
     /// The group's offset is at or before the message.
     NotConsumedYet,
@@ -195,8 +196,7 @@ impl Admin {
         }
     }
 
-    /// Finds the set that stores the message, first by the broker name of the message's queue. Failing that, takes the
-    /// only set if there is just one, and otherwise matches the broker address encoded in the message's offset id.
+    /// Finds the set that stores the message.
     async fn broker_set_of(&self, message: &Delivery) -> BrokerSetLookup {
         let mut sets = self.cluster_info().await?.broker_addr_table;
         if let Some(named) = sets.remove(&message.queue().broker_name) {

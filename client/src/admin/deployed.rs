@@ -1,7 +1,7 @@
 //! Admin requests for deployed filters (request codes 31030 to 31035).
 //!
-//! Each master stores the filters for itself and its slaves, so a change goes to all masters. Even a master without the
-//! topic may later get it, or a retry of one of its messages.
+//! Each master stores the filters for itself and its slaves. A change goes to all masters, because even a master
+//! without the topic may later get the topic, or a retry of one of its messages.
 
 use std::time::Duration;
 
@@ -144,7 +144,6 @@ fn version_request(code: i32, name: &str, version: i32) -> Command {
     Command::request_with(code, &FilterVersionRequest { name, version })
 }
 
-/// Asks which filter is attached for a group and topic.
 pub(super) fn attachment_request(group: &str, topic: &str) -> Command {
     Command::request(request::GET_DEPLOYED_FILTERS)
         .with_ext("consumerGroup", group)
@@ -203,7 +202,7 @@ impl Admin {
         Ok(ClusterFilters { brokers, missed })
     }
 
-    /// The filter attached for a group and topic at one broker, with its last failures and log lines. Those may quote
+    /// The filter attached for a group and topic at one broker, with its last failures and log lines. These may quote
     /// messages, so the account must be allowed to consume the topic as the group.
     pub async fn attached_filter(
         &self,

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 use super::Admin;
 
-/// Maximum number of recorded requests. Further requests are reported as successful without being recorded.
+/// Further requests are reported as successful without being recorded.
 const MAX_PLANNED: usize = 100_000;
 
 /// A request that a dry run did not send.
@@ -45,8 +45,8 @@ impl Admin {
             .unwrap_or_default()
     }
 
-    /// In a dry run, records a request that would change something, and returns a fake successful answer. `None` means
-    /// that the request must be sent.
+    /// In a dry run, returns a fake successful answer to a request that would change something. `None` means that the
+    /// request must be sent.
     pub(super) fn record_if_dry_run(&self, addr: &str, request: &Command) -> Option<Command> {
         let log = self.dry_run_log.as_ref()?;
         if !Trait::Changes.applies_to(request.code) {

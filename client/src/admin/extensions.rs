@@ -41,7 +41,7 @@ impl Admin {
     }
 
     /// Sends a request that reads a broker's data for a backup, with six times the usual timeout. Such requests change
-    /// nothing, so they are sent even if this client is in dry-run mode.
+    /// nothing, so they are sent even in a dry run.
     #[doc(hidden)]
     pub async fn read_for_backup(&self, addr: &str, request: Command) -> Result<Command> {
         self.core.call(addr, request, self.timeout * 6).await
@@ -61,7 +61,7 @@ impl Admin {
             .await
     }
 
-    /// Lists the long polls at a broker: pull requests that are waiting for messages.
+    /// Lists the long polls that are waiting at a broker.
     pub async fn held_pulls(&self, addr: &str) -> Result<HeldPullList> {
         let request = Command::request(request::GET_HELD_PULLS);
         self.fetch_with_long_timeout(addr, request, HeldPullList::from_json)

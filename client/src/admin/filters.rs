@@ -16,8 +16,7 @@ impl Admin {
         let info = self.cluster_info().await?;
         let mut unseen_brokers: BTreeSet<&String> = info.broker_addr_table.keys().collect();
         let mut found = BTreeMap::new();
-        // A broker normally has a topic named after itself, so try those topics first. List all topics only if some
-        // broker is still unseen after that.
+        // A broker normally has a topic named after itself, so try those topics before listing all.
         let mut topics = Vec::from_iter(info.broker_addr_table.keys().cloned()).into_iter();
         let mut has_listed_topics = false;
         while !unseen_brokers.is_empty() {

@@ -27,8 +27,8 @@ impl Admin {
         let request = Command::request(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP)
             .with_body(group.to_wire());
         self.call(addr, request).await?;
-        // Pick a requested RocketMQ 5 setting to name in the error below. Without one, or in a dry run, there is
-        // nothing to verify.
+        // `setting` is only for the error below. Without a RocketMQ 5 setting, or in a dry run, there is nothing to
+        // verify.
         let setting = match &group.extras {
             _ if self.dry_run_log.is_some() => return Ok(()),
             GroupExtras {

@@ -1,5 +1,5 @@
-//! Admin requests for tracking down a message: finding it by key across a broker's topics, and testing whether a
-//! consumer group's filter lets it through. Only mini-MQ brokers support them.
+//! Admin requests that find a message by key across a broker's topics, and test whether a group's filter lets it
+//! through. Only mini-MQ brokers support them.
 
 use minimq_protocol::Command;
 use minimq_protocol::code::request;

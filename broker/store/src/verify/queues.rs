@@ -1,8 +1,8 @@
 //! Compares consume queues with the records of the commit log. Both are read in the order of the log, so only a
 //! position in each queue and a block of its entries are kept in memory.
 //!
-//! A record is *superseded* if it rightly has no entry, mostly because its topic was deleted. If that topic was
-//! recreated, newer records reuse the superseded record's queue offset.
+//! A record is *superseded* if it needs no entry, mostly because its topic was deleted. If that topic was recreated,
+//! newer records reuse the superseded record's queue offset.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
@@ -46,10 +46,11 @@ struct Queue {
     next: i64,
     /// The entries that were read last, with the queue offset of the first.
     cached_block: (i64, Vec<QueueEntry>),
-    /// An entry is *suspect* if it points to a later place in the log than the record that has its queue offset. If the
-    /// log later shows that the topic was recreated, the entry belongs to the new topic. Otherwise it is wrong. The
-    /// list holds at most `MAX_SUSPECT_ENTRIES`, each as (queue offset, actual entry, expected entry). `suspect_count`
-    /// counts all.
+    /// An entry is *suspect* if it points further into the log than the record that has its queue offset. If the log
+    /// later shows that the topic was recreated, the entry belongs to the new topic. Otherwise it is wrong.
+    ///
+    /// Holds at most `MAX_SUSPECT_ENTRIES`, each as (queue offset, actual entry, expected entry). `suspect_count`
+    /// counts them all.
     suspect_entries: Vec<(i64, QueueEntry, QueueEntry)>,
     suspect_count: u64,
 }
