@@ -27,7 +27,6 @@ use crate::time_limits::FOREVER;
 
 /// How many messages with the same unique id are requested from one broker.
 const UNIQUE_KEY_LIMIT: i32 = 32;
-/// The delay level with the shortest delay.
 const MIN_DELAY_LEVEL: i32 = 1;
 
 /// The conditions for a search.
@@ -48,7 +47,7 @@ pub struct MessageLookup<'a> {
 /// Selects messages in a pull.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Expression<'a> {
-    /// Tags, `a || b`; `*`: all.
+    /// A tag expression, such as `a || b`. `*` selects all messages.
     Tags(&'a str),
     /// An SQL92 expression over properties.
     Sql(&'a str),
@@ -391,8 +390,8 @@ impl Admin {
             .await
     }
 
-    /// Makes the broker ask the producer about a half message again (323). The broker had given up after too many
-    /// checks. `id` identifies the message's copy in `TRANS_CHECK_MAX_TIME_TOPIC`.
+    /// Makes the broker ask the producer about a half message again, after it has given up because of too many checks
+    /// (323). `id` identifies the message's copy in `TRANS_CHECK_MAX_TIME_TOPIC`.
     pub async fn resume_half_check(&self, id: &str) -> Result<()> {
         let message = self.message(name::TRANS_CHECK_MAX_TIME_TOPIC, id).await?;
         let addr = self.broker_of_id(message.record().message_id()).await;

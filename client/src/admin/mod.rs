@@ -1,8 +1,8 @@
 //! [`Admin`]: typed administrative requests to brokers and name servers (`MQClientAPIImpl` of RocketMQ 4.9.8).
 //!
 //! Methods with a parameter `addr` send the request to that broker or name server; the others choose the server
-//! themselves. Names of topics and groups are used unchanged, without the client's namespace. Only
-//! [`Admin::waiting_messages`] adds the namespace. A number in parentheses, such as (106), is the request's code.
+//! themselves. Names of topics and groups are used without the client's namespace, except by
+//! [`Admin::waiting_messages`].
 
 mod access;
 pub(crate) mod catalog;
@@ -75,8 +75,8 @@ use crate::time_limits::FOREVER;
 /// | filter a group's messages | [`attach_filter`](Self::attach_filter) |
 ///
 /// Where a method takes a `cluster`, pass `DefaultCluster`, unless the brokers have another `brokerClusterName`. The
-/// methods outside this table serve tools such as `mqadmin`. Most of them send one request to the server at `addr`, and
-/// name its code in parentheses.
+/// methods outside this table serve tools such as `mqadmin`. A number in parentheses, such as (106), is the code of the
+/// request that a method sends.
 ///
 /// Cheap to clone. Clones of a [dry run](Self::dry_run) share the recorded requests.
 #[derive(Clone)]
@@ -119,8 +119,7 @@ impl Admin {
         self
     }
 
-    /// The addresses of the name servers. If the client connects through a gateway, and the gateway has answered, these
-    /// are the name servers behind the gateway.
+    /// The addresses of the name servers. Once a gateway has answered, these are the name servers behind it.
     pub fn name_servers(&self) -> Vec<String> {
         let servers = &self.core.name_servers;
         servers
@@ -267,7 +266,6 @@ pub(crate) fn masters<'a>(
     all.filter_map(master).collect()
 }
 
-/// `key=value` lines, the format of configurations in requests.
 fn properties_text(settings: &BTreeMap<String, String>) -> String {
     settings
         .iter()

@@ -28,9 +28,8 @@ impl Admin {
         let (info, clusters_with_catalog) = self.cluster_info_with_catalogs().await?;
         let sets = sets_of_only_cluster(&info)?;
         let masters = masters(info.broker_addr_table.values());
-        // Fail if a set has no master. Nobody can tell whether that set already has the topic, and if the topic were
-        // created now, that set would never get it. With a catalog, however, another master can make the change for all
-        // sets.
+        // Fail if a set has no master, because that set may already have the topic, and otherwise would never get it.
+        // With a catalog, however, another master can make the change for all sets.
         if let Some(unavailable) = sets
             .iter()
             .find(|set| masters.iter().all(|(name, _)| name != *set))
@@ -45,8 +44,8 @@ impl Admin {
             write_queue_nums: QUEUES_PER_SET,
             ..TopicConfig::new(topic)
         };
-        // Create the topic, unless a master already has it. In that case it is unknown which sets have it, so expect
-        // only one in the route.
+        // If a master already has the topic, it is unknown which other sets have it, so expect only one set in the
+        // route.
         let expected_sets = if self.any_has_topic(&masters, topic).await? {
             1
         } else if clusters_with_catalog.is_empty() {
@@ -108,8 +107,7 @@ impl Admin {
         Ok(route.map_or(0, |route| route.each_broker().count()))
     }
 
-    /// Waits until the route has `sets` sets. With an incomplete route, a keyed send would choose a different queue
-    /// than later sends with the same key.
+    /// With an incomplete route, a keyed send would choose a different queue than later sends with the same key.
     async fn wait_for_route(&self, topic: &str, sets: usize) -> Result<()> {
         let deadline = Instant::now() + self.timeout;
         while self.count_sets_in_route(topic).await? < sets {

@@ -186,8 +186,8 @@ impl Admin {
         timestamp: i64,
         forward: bool,
     ) -> Result<Vec<QueueReset>> {
-        // Read all offsets before setting any. Once a new group has an offset in one queue, the broker reports the
-        // beginning of each other queue as its offset there. Without `forward`, those queues would not be reset.
+        // Read all offsets before setting any. Once a new group has an offset in one queue, the broker reports that it
+        // is at the beginning of the other queues. Without `forward`, those queues would then not be reset.
         let mut resets = Vec::new();
         for queue in queues {
             resets.push(self.plan_reset(queue, group, timestamp, forward).await?);
@@ -204,8 +204,8 @@ impl Admin {
 
     async fn seek(&self, group: &str, reset: &QueueReset) -> Result<()> {
         let addr = self.core.master_or_slave(&reset.queue).await?;
-        // Mark the commit as a seek, which makes running consumers continue from this offset. Even a group that seems
-        // offline may have some, for example if the broker has just restarted.
+        // A seek makes running consumers continue from this offset. Even a group that seems offline may have some, for
+        // example if the broker has just restarted.
         let request = commit_offset_request(group, &reset.queue, reset.new_offset);
         let request = request.with_ext(SEEK_FIELD, "true");
         self.call(&addr, request).await.map(drop)
@@ -224,7 +224,7 @@ impl Admin {
             -1 => broker_offset,
             _ => self.search_offset(queue, timestamp).await?,
         };
-        // Rewinding is always allowed. Moving ahead skips messages, so it needs `forward`.
+        // Moving ahead skips messages, so it needs `forward`.
         let new_offset = match consumer_offset {
             Some(current) if !forward => timestamp_offset.min(current),
             _ => timestamp_offset,
@@ -294,8 +294,9 @@ impl Admin {
         self.call_long(addr, request).await.map(drop)
     }
 
-    /// For each queue id of a topic at a broker, the lowest offset among the groups that are not in `without` (308).
-    /// The value is `i64::MAX` instead if `group` is further behind; to test that, list `group` in `without`.
+    /// For each queue id of a topic at a broker, the lowest offset among the groups that are not in `without` (308). If
+    /// `group` is behind that offset, the value is `i64::MAX` instead. To detect that, list `group` in `without`, so
+    /// that its own offset is not the lowest.
     pub async fn correction_offsets(
         &self,
         addr: &str,

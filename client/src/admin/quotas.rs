@@ -1,5 +1,5 @@
-//! Admin requests for quotas, which only mini-MQ brokers support. The quotas of user accounts are set here; topic and
-//! group quotas are set as attributes of the topic or group.
+//! Admin requests for quotas, which only mini-MQ brokers support. The quotas of a topic or a group are set as its
+//! attributes instead.
 
 use minimq_protocol::Command;
 use minimq_protocol::body::QuotaList;

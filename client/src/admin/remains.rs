@@ -1,5 +1,4 @@
-//! The admin request that counts the data remaining on a broker set, so that tools can check whether the set or some of
-//! its queues can be removed. Only mini-MQ brokers support it.
+//! The admin request that counts the data remaining on a broker set. Only mini-MQ brokers support it.
 
 use minimq_protocol::Command;
 use minimq_protocol::code::request;

@@ -100,7 +100,7 @@ impl Admin {
     }
 
     /// Restores messages that expired too early and are still in a master's archive (31075). Only messages within the
-    /// topic's present retention time come back. If `hours` is given, that time is first raised to it.
+    /// topic's present retention time come back. If `hours` is given, the retention time is first raised to that value.
     pub async fn recover_expired(
         &self,
         addr: &str,

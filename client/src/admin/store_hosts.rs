@@ -17,8 +17,8 @@ pub async fn registered_broker_of(admin: &Admin, id: OffsetId) -> Option<String>
     if has_broker_at(&info, &store_host) {
         return Some(store_host);
     }
-    // Ask each set for the message at the id's log offset. Only the right set returns a message with the same id. All
-    // brokers of a set have the same log, so any of them can answer.
+    // Only the right set has a message with this id at the id's log offset. All brokers of a set have the same log, so
+    // any of them can answer.
     let mut answers = FuturesUnordered::new();
     for set in info.broker_addr_table.into_values() {
         answers.push(async move {

@@ -103,7 +103,7 @@ impl Admin {
         else {
             return Ok(());
         };
-        // Detect attribute support: brokers that store attributes also support `GET_TOPIC_CONFIG`.
+        // Brokers that store attributes also support `GET_TOPIC_CONFIG`.
         let request =
             Command::request(request::GET_TOPIC_CONFIG).with_ext("topic", &topic.topic_name);
         match self.call(addr, request).await {

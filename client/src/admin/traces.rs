@@ -112,7 +112,7 @@ impl Admin {
 /// Reads the trace of one message from the bodies of trace messages. Each body comes with the host that sent it.
 pub fn read_traces(bodies: impl IntoIterator<Item = (String, String)>, id: &str) -> MessageTrace {
     let mut trace = MessageTrace::default();
-    // The start and the end of a consumption are two records with the same *request id*, by which these maps pair them.
+    // The start and the end of a consumption are two records. These maps pair them by their *request id*.
     let mut started: BTreeMap<String, ConsumeTrace> = BTreeMap::new();
     let mut ended: BTreeMap<String, (i64, bool)> = BTreeMap::new();
     for (body, host) in bodies {
@@ -121,7 +121,7 @@ pub fn read_traces(bodies: impl IntoIterator<Item = (String, String)>, id: &str)
             let text = |index: usize| fields.get(index).copied().unwrap_or_default();
             let number = |index: usize| text(index).parse::<i64>().unwrap_or(0);
             // Records have positional fields. Field 0 is the kind: `Pub` is a send, and `SubBefore` and `SubAfter` are
-            // the start and end of a handler call. The `if` of each arm skips the records of other messages.
+            // the start and end of a handler call.
             match text(0) {
                 "Pub" if text(5) == id => {
                     // Field 13 is the success flag. It is not always the last field, because later RocketMQ versions
