@@ -1,6 +1,5 @@
-//! Shows and changes the configuration keys of brokers, for `broker describe`, `broker alter` and `cluster alter`. A
-//! change is either local, stored by each broker on its own disk, or goes into the catalog. Only a change in the
-//! catalog reaches brokers that are added later.
+//! Shows and changes the configuration keys of brokers. A change goes either into the catalog, or locally onto each
+//! broker's own disk. Only a change in the catalog reaches brokers that are added later.
 
 use std::collections::BTreeMap;
 
@@ -80,8 +79,6 @@ pub(super) async fn alter_broker(cx: &Context, target: &Target, settings: &[Sett
                     not get it. With a catalog, `mqadmin cluster alter` covers them."))
 }
 
-/// Changes keys through the catalog if all brokers support that. Otherwise changes them locally at each broker, and
-/// says why.
 pub(super) async fn alter_cluster(
     cx: &Context,
     target: &Target,
@@ -177,8 +174,7 @@ async fn alter_catalog(
     Ok(report.await?.line(closing_line))
 }
 
-/// Asks for confirmation if the change would delete messages. `hours` is the new retention time, or `None` for
-/// `--unset`.
+/// Asks for confirmation if the change would delete messages. `hours` is `None` for `--unset`.
 async fn confirm_retention_change(
     cx: &Context,
     catalog: &CatalogView,
@@ -220,7 +216,6 @@ async fn alter_locally(cx: &Context, target: &Target, settings: &[Setting]) -> O
         update_config(cx, &args).await
     });
     let mut report = report.await?;
-    // Warn if a broker's next start will undo the change, because another source of settings overrides the key.
     for (addr, answer) in brokers.iter().zip(
         cx.map_concurrently(&brokers, |addr| key_origins(&cx.admin, addr))
             .await,

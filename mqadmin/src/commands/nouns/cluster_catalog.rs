@@ -1,4 +1,4 @@
-//! `mqadmin cluster init`, `join` and `status`, which manage the catalog.
+//! `mqadmin cluster init`, `cluster join` and `cluster status`, which manage the catalog.
 
 use std::collections::BTreeMap;
 
@@ -189,8 +189,7 @@ async fn status(cx: &Context, args: &ClusterArgs) -> Outcome {
         .status(&StatusQuery::default())
         .await
     {
-        // A refusal is reported as a failure, unless the name servers do not support catalogs. The cluster then simply
-        // has no catalog.
+        // If the name servers do not support catalogs, the cluster simply has none. Any other refusal is a failure.
         Err(refusal) if refusal.reason != Reason::Unsupported => (Status::default(), Some(refusal)),
         answer => (answer.unwrap_or_default(), None),
     };

@@ -1,4 +1,4 @@
-//! `mqadmin cluster fence`, which closes a site because a second one takes over.
+//! `mqadmin cluster fence`, which fences a site or opens it again.
 
 use std::time::Duration;
 
@@ -77,7 +77,7 @@ async fn attempt(cx: &Context, args: &FenceArgs) -> Result<Report, Failure> {
     if cx.dry_run {
         return Ok(report.line(format!("{site} would be {state}")));
     }
-    // Wait for the sets to apply the change. Each set that does not is a failure.
+    // Waits for the sets to apply the change.
     let failures = sets_behind_fence(cx, &cluster, &version).await?;
     let result = failures.is_empty().then(|| format!("{site} is {state}"));
     Ok(report.lines(result).with_failures(failures))

@@ -1,4 +1,4 @@
-//! The verbs of `mqadmin context`, which manage saved contexts.
+//! The verbs of `mqadmin context`.
 
 use std::future::ready;
 
@@ -120,7 +120,7 @@ fn user_context_folder(cx: &Context) -> Result<ContextFolder, Failure> {
     ContextFolder::of_user()
 }
 
-/// A warning if `NAMESRV_ADDR` is set, which takes precedence over the current context.
+/// `NAMESRV_ADDR` takes precedence over the current context.
 fn override_warning() -> Option<String> {
     let servers = minimq_common::names::from_environment()?;
     Some(format!(

@@ -172,7 +172,6 @@ async fn set_consume_enabled(cx: &Context, args: &PauseArgs, may_consume: bool) 
     change(cx, &args.group, changes, &args.target, result_verb).await
 }
 
-/// `result_verb` is the report's verb, such as "paused".
 pub(super) async fn change(
     cx: &Context,
     name: &str,
@@ -192,7 +191,7 @@ pub(super) async fn change(
     .await
 }
 
-/// Writes `changes` to the group, which is created if necessary. Keys not named below become attributes.
+/// Creates the group if necessary. Keys not named below become attributes.
 async fn write_changes(
     cx: &Context,
     name: &str,
@@ -233,8 +232,8 @@ async fn describe(cx: &Context, DescribeArgs { group, cluster }: &DescribeArgs) 
         .masters_or_all(cx)
         .await?;
     let attached = attachments_of(cx, group).await;
-    // A filter can be attached to a group that does not exist. On a terminal, the command then shows the filter. For
-    // scripts the command fails, because they use its exit status to test whether a group exists.
+    // A filter can be attached to a group that does not exist. In plain mode, the command then shows the filter.
+    // Otherwise it fails, because scripts use its exit status to test whether a group exists.
     let has_filter = attached.as_ref().is_ok_and(|filters| !filters.is_empty());
     let found = if has_filter && dialect::is_plain_mode() {
         Kind::Group.settings(cx, group, &masters).await?
@@ -302,7 +301,6 @@ fn summary_line(
     format!("Group {group} {state}. {}", lag.total.sentence())
 }
 
-/// The group's lag in each topic. This table is printed only on a terminal, but is always part of the JSON output.
 fn topics_section(cx: &Context, group: &GroupLag) -> Report {
     let rows = Vec::from_iter(&group.topics);
     let mut columns: Vec<Column<(&String, &Lag)>> = vec![
@@ -385,8 +383,7 @@ async fn create_if_missing(
     Ok(())
 }
 
-/// The line that tells where the group was moved. It includes the change in lag if the group's earlier offsets are
-/// known.
+/// The line includes the change in lag if the group's earlier offsets are known.
 fn seek_summary(
     args: &SeekArgs,
     topic: &str,

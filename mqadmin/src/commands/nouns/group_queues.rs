@@ -1,5 +1,4 @@
-//! `mqadmin group skip`, `group move` and `group mode`. They wrap the flat commands `skipMessage`, `setQueueOffset` and
-//! `setConsumeMode`, but take the group as a positional argument.
+//! `mqadmin group skip`, `group move` and `group mode`, which wrap flat commands.
 
 use super::WithPositionalGroup;
 use crate::commands::minimq::queue_offset::{

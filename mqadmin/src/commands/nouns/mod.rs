@@ -1,5 +1,5 @@
 //! Commands of the form `NOUN VERB NAME`, such as `topic create Orders`. They call the same functions as the flat
-//! commands. Each noun has a file.
+//! commands.
 
 mod archive;
 mod broker;
@@ -87,7 +87,6 @@ impl Verb {
     }
 }
 
-/// Turns an option of a flat command into a positional argument, which follows the verb.
 fn positional(option: Arg) -> Arg {
     option.short(None).long(None)
 }
@@ -104,8 +103,7 @@ fn optional_cluster(option: Arg) -> Arg {
     option.help("The cluster; needed only if there are several")
 }
 
-/// Assembles the output of a `describe` verb. A terminal gets the summary line first and the settings last; scripts get
-/// the settings first and no summary.
+/// Assembles the output of a `describe` verb.
 fn describe_report(
     cx: &Context,
     json: Value,

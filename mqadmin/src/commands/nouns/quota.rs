@@ -1,5 +1,4 @@
-//! The verbs of `mqadmin quota`. A quota is stored as an attribute of its owner: a topic, a consumer group or a user
-//! (also called an account).
+//! The verbs of `mqadmin quota`. A quota is stored as an attribute of its owner: a topic, a consumer group or a user.
 
 use clap::{Args, ValueEnum};
 use minimq_protocol::internal::attributes::{CONSUME_RATE, LOG_BYTES, SEND_BYTES, SEND_RATE};

@@ -67,7 +67,7 @@ struct GrantArgs {
     source_ip: Option<List>,
 }
 
-/// The actions that a name stands for: one action, all of them for `All`, or none for an unknown name.
+/// Yields nothing for an unknown name.
 fn expand_action(name: &str) -> impl Iterator<Item = &'static str> {
     let is_match = move |known: &&str| {
         [*known, ALL]
@@ -98,7 +98,6 @@ fn actions_of(entry: &PolicyEntryInfo) -> ActionNames {
         .collect()
 }
 
-/// The names of the actions, or just `All` if the set contains every action.
 fn collapse_actions(actions: &ActionNames) -> Vec<String> {
     if actions.len() == Actions::NAMED.len() {
         return vec![ALL.to_owned()];
@@ -127,7 +126,6 @@ impl RightArgs {
         entry.decision.eq_ignore_ascii_case(self.decision())
     }
 
-    /// Describes the rule, such as `Allow Pub,Sub on Topic:Orders`.
     fn rule(&self, resources: &str) -> String {
         format!(
             "{} {} on {resources}",

@@ -1,5 +1,5 @@
 //! The commands that move queues between broker sets: `topic resize`, `broker drain`, `broker resume` and
-//! `broker retire`. `operations::scaling` does the work.
+//! `broker retire`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
