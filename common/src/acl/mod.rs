@@ -1,17 +1,8 @@
 //! Access control for the broker, the name server and the filter server. Each server passes in the rights that a
-//! request needs, and [`AccessControl`] checks them. There are two kinds of accounts:
+//! request needs, and [`AccessControl`] checks them. Plain accounts follow `PlainPermissionManager` of RocketMQ 4.9.8.
 //!
-//! - A *plain* account is listed in `plain_acl.yml` (`PlainPermissionManager` of RocketMQ 4.9.8). It has the
-//!   *permissions* PUB and SUB on topics and groups, or is an admin. A client whose address is in a *white list* needs
-//!   no signature.
-//! - A *user* of ACL 2.0 (RocketMQ 5.x) is kept in `users.json`, and is an administrator if it is a *Super* user. It
-//!   has two *policies*, Custom and Default, of which Custom takes precedence. A policy is a list of *entries*, each of
-//!   which allows or denies *actions* on a resource. A *subject* names a user as `User:NAME`.
-//!
-//! The *rules* are all accounts of both kinds, and the white lists.
-//!
-//! A `Right` is something that a request needs. It names actions, of which a user must be allowed at least one, and the
-//! permission that a plain account must have. A [`Need`] is a simpler form, with only the [`Permission`].
+//! A user has two policies, Custom and Default, of which Custom takes precedence. A *subject* names a user as
+//! `User:NAME`.
 //!
 //! The files are read at startup, polled for changes, and edited by admin requests (codes 50, 51, 53 and 3001 to 3008).
 //!
@@ -93,12 +84,12 @@ const REMARK_PREFIX: &str = "org.apache.rocketmq.acl.common.AclException: ";
 pub struct AclSettings {
     /// The file that new accounts go to; created if it is missing.
     pub default_file: PathBuf,
-    /// A folder. All its `.yml` and `.yaml` files, at any depth, are read too.
+    /// A folder whose `.yml` and `.yaml` files, at any depth, are read too.
     pub folder: Option<PathBuf>,
     /// Request codes that need an admin account, such as [`BROKER_ADMIN_CODES`].
     pub admin_codes: Vec<i32>,
-    /// Exceptions to `admin_codes`: each lets one non-admin account use one request code. This lets a filter server
-    /// register (code 301) without an admin account.
+    /// Exceptions to `admin_codes`: each lets one non-admin account use one request code. A filter server needs one to
+    /// register (code 301).
     pub grants: Vec<(i32, String)>,
 }
 
@@ -157,7 +148,7 @@ impl AclError {
 /// The secrets in `conf/plain_acl.yml`.
 const EXAMPLE_SECRETS: [&str; 2] = ["change-me-admin", "change-me-orders"];
 
-/// A server's access control: holds the rules in force, and checks requests against them. Checks take no lock.
+/// A server's access control. Checks take no lock.
 pub struct AccessControl {
     rules: ArcSwap<Rules>,
     sources: Mutex<RuleSources>,
@@ -173,12 +164,11 @@ pub struct AccessControl {
     user_settings: UserSettings,
 }
 
-/// The files that the rules come from. `account_files` is `None` without plain accounts, and `user_file` is `None`
-/// without ACL 2.0.
+/// `account_files` is `None` without plain accounts, and `user_file` is `None` without ACL 2.0.
 #[derive(Default)]
 struct RuleSources {
     account_files: Option<AccountFiles>,
-    /// The compiled rules of `account_files` alone, without users.
+    /// The compiled rules of `account_files` alone.
     plain_rules: Rules,
     user_file: Option<UserFile>,
     /// Users that no request to this server can change. In a `minimq node` cluster, these are the accounts with which
@@ -312,7 +302,7 @@ impl AccessControl {
         self.changes.subscribe()
     }
 
-    /// A description of the problem, if the current content of the users file could not be applied.
+    /// Why the current content of the users file could not be applied. `None` if it was applied.
     #[must_use]
     pub fn trouble(&self) -> Option<String> {
         self.user_file_error.lock().clone()
@@ -454,7 +444,7 @@ impl AccessControl {
         self.change_account_files(|files| files.delete_account(access_key))
     }
 
-    /// Replaces the global white list in `file` (request 53). If `file` is `None` or empty, the default file is meant.
+    /// Replaces the global white list in `file`, or in the default file if `file` is `None` or empty (request 53).
     /// Takes effect at once.
     ///
     /// # Errors
@@ -532,7 +522,7 @@ impl AccessControl {
         change: impl FnOnce(&mut AccountFiles) -> Result<Rules, AclFileError>,
     ) -> Result<(), AclFileError> {
         let mut sources = self.sources.lock();
-        // First reload the files, so that this change does not undo a recent edit by hand.
+        // Reload first, so that this change does not undo a recent edit by hand.
         self.reload(&mut sources);
         let Some(files) = &mut sources.account_files else {
             return Err(AclFileError::Refused(

@@ -1,5 +1,5 @@
-//! The table of the access rights that each request code requires on brokers and filter servers.
-//! `docs/reference/rights.md` shows the same table.
+//! The rights that each request code requires on brokers and filter servers. `docs/reference/rights.md` shows the same
+//! table.
 //!
 //! A `Requirement` is general, such as "may send to the topic named in the field `topic`". Filled in from one request,
 //! it becomes a `Right`, such as "may send to `Orders`". A `Need` is a `Right` reduced to what a plain account must
@@ -22,7 +22,7 @@ pub enum Resource<'a> {
     Group(&'a str),
 }
 
-/// A permission, such as PUB, that a request needs on one topic or group, as checked by `AccessControl::check`.
+/// A permission that a request needs on one topic or group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Need<'a> {
     pub resource: Resource<'a>,
@@ -90,8 +90,8 @@ pub struct RequirementRow {
     pub requirements: &'static [Requirement],
 }
 
-/// The requirements of every request code that a broker or filter server serves. Lookup is linear, so the most frequent
-/// requests, the sends, come first.
+/// The requirements of every request code that a broker or filter server serves. Lookup is linear, so sends, the most
+/// frequent requests, come first.
 pub const REQUIRED_RIGHTS: &[RequirementRow] = {
     use AccessLevel::*;
     use Requirement::*;
@@ -484,9 +484,8 @@ fn right_for_field<'a>(
     }
 }
 
-/// The `plain_acl.yml` permissions that a request needs on the topics and groups in its ext fields. `field` looks up
-/// the last value of an ext field. Returns `None` for a consumer's request that names its groups and topics in the
-/// body.
+/// The permissions that a plain account needs on the topics and groups in a request's ext fields. `field` looks up the
+/// last value of an ext field. Returns `None` for a consumer's request that names its groups and topics in the body.
 pub fn needs_of<'a>(code: i32, field: impl Fn(&str) -> Option<&'a str>) -> Option<Needs<'a>> {
     if requirements_of(code)
         .is_some_and(|requirements| requirements.contains(&Requirement::Body(AccessLevel::Consume)))

@@ -1,4 +1,4 @@
-//! An IP address or CIDR block, as used in the source addresses of ACL policies and in the list of trusted proxies.
+//! The source addresses of ACL policies, and the addresses of trusted proxies.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -47,7 +47,7 @@ impl Network {
     }
 }
 
-/// Returns the address as an integer, and its width in bits.
+/// The address as an integer, and its width in bits.
 fn bits_of(address: IpAddr) -> (u128, u32) {
     match address {
         IpAddr::V4(v4) => (v4.to_bits().into(), 32),

@@ -1,6 +1,5 @@
-//! Evaluates an account's ACL policies: finds the Allow or Deny entry that decides an access, without allocating. The
-//! custom policy takes precedence over the default policy, and within a policy the most specific entry wins
-//! (`AclAuthorizationHandler` of RocketMQ 5.5).
+//! Finds the policy entry that decides an access, without allocating. The custom policy takes precedence over the
+//! default policy, and within a policy the most specific entry wins (`AclAuthorizationHandler` of RocketMQ 5.5).
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -36,9 +35,9 @@ pub(super) fn owning_group(topic: &str) -> Option<&str> {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Policy {
-    /// The entries for exact names, sorted by resource type and name.
+    /// Sorted by resource type and name.
     exact: Vec<Entry>,
-    /// The entries for name prefixes, longest prefix first.
+    /// Longest prefix first.
     prefixed: Vec<Entry>,
 }
 
@@ -64,8 +63,8 @@ impl Policy {
             list.sort_by(|a, b| (&a.pattern, a.decision).cmp(&(&b.pattern, b.decision)));
             list.dedup();
         }
-        // The longest prefix comes first. The catch-all `*` has no resource type, and comes after patterns such as
-        // `Topic:*`. The sort is stable, so Deny stays before Allow.
+        // The catch-all `*` has no resource type, and comes after patterns such as `Topic:*`. The sort is stable, so
+        // Deny stays before Allow.
         self.prefixed.sort_by_key(|entry| {
             (
                 Reverse(entry.pattern.name.len()),
@@ -122,11 +121,11 @@ impl Policies {
         }
     }
 
-    /// Finds the entry that decides a query. Returns the query that was evaluated, and that entry with its policy, or
-    /// `None` if no entry matches.
+    /// Returns the query that was evaluated, and the deciding entry with its policy. The entry is `None` if none
+    /// matches.
     ///
-    /// The evaluated query differs from `query` in one case. A retry or dead-letter topic that no entry names, in full
-    /// or by prefix, is replaced by its consumer group.
+    /// The evaluated query is normally `query`. But a retry or dead-letter topic is replaced by its consumer group,
+    /// unless a matching entry names the topic in full or by prefix.
     pub(super) fn decide<'q>(
         &self,
         query: AccessQuery<'q>,

@@ -1,4 +1,4 @@
-//! Recognizes and replays changes of ACL users that only revoke rights. A revocation takes effect in memory even if
+//! Recognizes and replays changes of users that only revoke rights. A revocation takes effect in memory even if
 //! `users.json` cannot be written. If the outdated file is then reloaded, the revocation is replayed on top of it, so
 //! that the rights do not come back.
 

@@ -1,4 +1,4 @@
-//! `Right`: an access right that a request needs on a topic, a group or the cluster.
+//! Rights on a topic, a group or the cluster.
 
 use std::ops::BitOr;
 
@@ -73,7 +73,7 @@ impl BitOr for Actions {
     }
 }
 
-/// What an account of `plain_acl.yml` must have to hold a right. That file knows only PUB, SUB and admin.
+/// What a plain account must have to hold a right.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum PlainRequirement {
     /// This permission on the topic or group.
@@ -86,9 +86,9 @@ pub enum PlainRequirement {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Right<'a> {
     pub target: Target<'a>,
-    /// A user of ACL 2.0 needs any one of these actions.
+    /// A user needs any one of these actions.
     pub actions: Actions,
-    /// What an account of `plain_acl.yml` needs.
+    /// What a plain account needs.
     pub plain: PlainRequirement,
 }
 

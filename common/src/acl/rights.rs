@@ -1,5 +1,5 @@
 //! `Rights`: the handle with which request handlers check what an authenticated caller may do. Every check uses the
-//! current ACL rules, so a revocation also affects requests in flight.
+//! current rules, so a revocation also affects requests in flight.
 
 use std::sync::Arc;
 
@@ -96,12 +96,12 @@ impl Rights {
         self.may_list(AccessLevel::Describe.on_both(group, topic))
     }
 
-    /// The rights needed to access a stored message. The caller needs a right on the message's topic. If the message
-    /// waits in an internal topic, its destination topic counts instead. A retry or dead letter also needs a right on
-    /// its original topic.
+    /// The rights needed to access a stored message. The caller needs a right on the message's topic, or on its
+    /// destination topic if the message waits in an internal topic. For a retry or dead letter, it also needs a right
+    /// on the original topic.
     ///
-    /// Two properties of the message name the destination and the original topic. A sender can set any property, so
-    /// these two are trusted only in internal, retry and dead-letter topics, where brokers and consumers set them.
+    /// Properties of the message name the destination and the original topic. A sender can set any property, so they
+    /// are trusted only in internal, retry and dead-letter topics, where brokers and consumers set them.
     pub fn on_message<'m>(
         &self,
         level: AccessLevel,
@@ -112,9 +112,9 @@ impl Rights {
         if is_internal_topic(topic) {
             topic = properties.get(property::REAL_TOPIC).unwrap_or(topic);
         }
-        // The property `RETRY_TOPIC` names the original topic. An orderly Java consumer sends its retries itself, and
-        // leaves the namespace out of that name, although its rights are on the full name. Such a retry has the
-        // property `RECONSUME_TIME`. If the caller has the right on the full name, none is needed on the short name.
+        // `RETRY_TOPIC` names the original topic. An orderly Java consumer sends its retries itself, marks them with
+        // `RECONSUME_TIME`, and leaves the namespace out of `RETRY_TOPIC`. Its rights are on the full name, so for such
+        // a retry a right on the full name is enough.
         let is_allowed_in_namespace = |original: &str| {
             let full = name::with_namespace(original, name::namespace_of(topic));
             properties.get(property::RECONSUME_TIME).is_some()

@@ -1,4 +1,4 @@
-//! The compiled rules that request checks read. Plain accounts and users are validated and merged into one table here.
+//! Validates plain accounts and users, and merges them into the one table that request checks read.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
@@ -27,13 +27,13 @@ pub(super) struct Rules {
 pub(super) struct Account {
     pub(super) secret: Secret,
     pub(super) signing_key: SigningKey,
-    /// A hash of the secret, used to detect that the secret has changed.
+    /// A hash of the secret, to detect that it has changed.
     pub(super) fingerprint: Proof,
     pub(super) white_list: AddressList,
     pub(super) admin: bool,
     pub(super) is_enabled: bool,
     pub(super) policies: Arc<Policies>,
-    /// The `plain_acl.yml` permissions from which `policies` was translated. `None` for a user of ACL 2.0.
+    /// The permissions from which `policies` was translated. `None` for a user.
     pub(super) plain: Option<PlainPermissions>,
 }
 
@@ -113,8 +113,8 @@ impl Rules {
             }
         }
         let mut all = format!("{:?}", (self.white_list.sorted_entries(), accounts));
-        // Add the users only if there are any. A server without users then computes the same hash as an earlier release
-        // that does not support users.
+        // Leave out an empty map of users, so that a server without users computes the same hash as a release that does
+        // not support them.
         if !users.is_empty() {
             all.push_str(&format!("{users:?}"));
         }
@@ -198,7 +198,7 @@ impl Account {
     }
 }
 
-/// Refuses an access key or secret that is too short. The error does not show `text`.
+/// The error does not show `text`, which may be a secret.
 pub(super) fn check_length(field: &str, text: &str) -> Result<(), String> {
     if text.encode_utf16().take(MIN_KEY_LEN_EXCLUSIVE + 1).count() > MIN_KEY_LEN_EXCLUSIVE {
         return Ok(());

@@ -1,7 +1,6 @@
-//! Reads the service accounts with which servers sign their requests to each other, in a cluster of nodes. The accounts
-//! are derived from the cluster's secret key. They are kept in a file of their own, not in `users.json`. Otherwise a
-//! change of the key could lock the servers out: updating their accounts in `users.json` would itself need a working
-//! account.
+//! The service accounts with which the servers in a cluster of nodes sign their requests to each other. The accounts
+//! are derived from the cluster's secret key, and have a file of their own. If they were in `users.json`, a change of
+//! the key could lock the servers out, because updating that file needs a working account.
 
 use std::path::Path;
 
@@ -15,8 +14,7 @@ use crate::properties_file::PropertiesFile;
 /// startup.
 pub const SERVER_ACCOUNTS_FILE: &str = "server-accounts.properties";
 
-/// Reads the service accounts in the folder of `users_file`, as Super users. Only a `minimq node` has that file;
-/// without it the result is empty.
+/// Reads the service accounts as Super users. Only a `minimq node` has their file; without it the result is empty.
 pub(super) fn read_server_accounts(users_file: &Path) -> Result<Users, AclFileError> {
     let path = users_file.with_file_name(SERVER_ACCOUNTS_FILE);
     let mut users = Users::default();

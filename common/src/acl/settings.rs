@@ -26,9 +26,9 @@ pub struct UserSettings {
 /// The requests that skip a check.
 #[derive(Debug, Clone, Default)]
 pub struct Exemptions {
-    /// The exempt request codes of clients that connect directly.
+    /// The codes that are exempt for clients that connect directly.
     codes: Vec<i32>,
-    /// The exempt request codes of requests that a proxy makes for SDK clients.
+    /// The codes that are exempt when a proxy acts for an SDK client.
     sdk_codes: Vec<i32>,
 }
 
