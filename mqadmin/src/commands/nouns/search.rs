@@ -74,9 +74,8 @@ async fn search(cx: &Context, args: &SearchArgs) -> Outcome {
         ));
     };
     cx.record_unreached_sets_of_topic(topic).await?;
-    // `search_queues` looks only in the topic's queues. `search_everywhere` also finds timed messages, retries and
-    // dead letters, and tells each one's *location*, but not all brokers support it. Its result is the whole report
-    // only for `--key` on a terminal. Otherwise it supplements the report of `search_queues`.
+    // `search_queues` looks only in the topic's queues. `search_everywhere` also finds timed messages, retries and dead
+    // letters, with their locations, but not all brokers support it.
     match search_everywhere
         .run(cx)
         .await
@@ -166,8 +165,8 @@ fn location_json(
     })
 }
 
-/// Adds the locations to the report of a search in the topic's queues, as JSON and warnings only. The report's text and
-/// exit status stay the same.
+/// Adds the locations to the report of `search_queues`, as JSON and warnings only. The report's text and exit status
+/// stay the same.
 fn with_locations(report: Report, found: KeyMatches, output_format: OutputFormat) -> Report {
     let mut warnings = found.unsearched;
     warnings.retain(|warning| !report.failures().contains(warning));
@@ -186,8 +185,7 @@ fn with_locations(report: Report, found: KeyMatches, output_format: OutputFormat
         .with_warnings(warnings)
 }
 
-/// Looks up a key or an id in each broker's index of the topic, and reports the newest matches. For an id, also reports
-/// which groups have consumed the message.
+/// Looks up a key or an id in each broker's index of the topic.
 async fn search_queues(cx: &Context, args: &SearchArgs, topic: &str, key: &str) -> Outcome {
     let scan = &args.scan;
     let selection = Selection::new(&scan.period, &scan.content)?;
@@ -262,8 +260,8 @@ async fn search_queues(cx: &Context, args: &SearchArgs, topic: &str, key: &str) 
         .with_failures(failures))
 }
 
-/// One line per group that says whether it has consumed the message. Scripts get the RocketMQ code from `tracks`, and
-/// a terminal gets plain words.
+/// One line per group that says whether the group has consumed the message. Scripts get RocketMQ's code for the state,
+/// and a terminal gets plain words.
 async fn track_lines(cx: &Context, message: &Delivery, tracks: &[Track]) -> Vec<String> {
     let states = if cx.is_on_terminal() {
         group_states(cx, message).await
@@ -284,8 +282,7 @@ async fn track_lines(cx: &Context, message: &Delivery, tracks: &[Track]) -> Vec<
     lines.collect()
 }
 
-/// Looks up an offset id at the broker `addr`. The address inside the id is ignored, because it may be outdated after a
-/// failover. The result counts only if it has the requested id and topic.
+/// The address inside the offset id is ignored, because it may be outdated after a failover.
 async fn find_by_offset_id(
     cx: &Context,
     addr: &str,

@@ -104,7 +104,6 @@ impl Changes {
         self.0.keys().cloned().collect()
     }
 
-    /// Removes and parses a key that is a fixed field of the topic or group, and not an attribute.
     pub(super) fn take_field<T, E: Display>(
         &mut self,
         key: &str,
@@ -136,8 +135,8 @@ impl Changes {
         Ok((!parts.is_empty()).then(|| parts.join(",")))
     }
 
-    /// Makes `create` idempotent: fails if the topic or group exists with other values. If it exists with the requested
-    /// values at every set, returns "already exists" for the report, and otherwise "created".
+    /// Makes `create` idempotent. Fails if the topic or group exists with other values than requested. Returns the verb
+    /// for the report: "already exists" if every set has it, and otherwise "created".
     pub(super) async fn check_create_and_describe(
         &self,
         cx: &Context,
@@ -166,8 +165,8 @@ impl Changes {
         })
     }
 
-    /// Fails if there is nothing to change, or if the topic or group does not exist. `alter` would otherwise create it
-    /// under a mistyped name.
+    /// Fails if there is nothing to change. Also fails if the topic or group does not exist, because `alter` would
+    /// otherwise create one under a mistyped name.
     pub(super) async fn check_alter(
         &self,
         cx: &Context,
@@ -213,7 +212,7 @@ pub(super) async fn current_settings(
     target: &Target,
 ) -> Result<Vec<Option<Settings>>, Failure> {
     if let Some(topic) = topic_in_catalog(cx, kind, name, target).await? {
-        // Whether a topic is ordered is stored at the name servers, so add that to each set's settings.
+        // The name servers store whether a topic is ordered, so add their settings to those of each set.
         let order = kind.settings_at_name_servers(cx, name).await?;
         let with_order = |copy| of_topic(copy).into_iter().chain(order.clone()).collect();
         return Ok(topic.sets().map(|(_, copy)| copy.map(with_order)).collect());

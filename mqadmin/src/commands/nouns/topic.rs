@@ -182,8 +182,6 @@ pub(super) async fn change(cx: &Context, name: &str, changes: Changes, target: &
     .await
 }
 
-/// Queue counts, `perm` and `order` have their own fields; all other keys become topic attributes. `result_text` is the
-/// outcome to print, such as "created".
 async fn apply_changes(
     cx: &Context,
     mut update: TopicUpdate<'_>,
@@ -304,7 +302,6 @@ async fn sizes_section(cx: &Context, topic: &str, sets: &[BrokerSetSettings]) ->
     };
     let notice = omits_queues
         .then(|| format!("{heading} leaves out empty queues that take no new messages."));
-    // A column with an empty heading appears only in JSON.
     let on_terminal = |heading| if cx.is_on_terminal() { heading } else { "" };
     let table = Report::default().with_failures(failures).columns(
         &rows,

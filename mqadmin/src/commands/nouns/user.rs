@@ -1,5 +1,4 @@
-//! The verbs of `mqadmin user`. Most wrap a flat command such as `createUser`, but take the user as a positional
-//! argument.
+//! The verbs of `mqadmin user`. Most wrap a flat command such as `createUser`.
 
 use clap::Args;
 use serde_json::json;
@@ -75,7 +74,6 @@ async fn create(cx: &Context, mut args: CreateUserArgs) -> Outcome {
     users::create(cx, &args).await
 }
 
-/// The report shows the old and new values, except those of the password.
 async fn alter(cx: &Context, mut args: UpdateUserArgs) -> Outcome {
     args.target = args.target.or_only_cluster(cx).await?;
     let settings = [

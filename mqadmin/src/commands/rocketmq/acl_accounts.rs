@@ -103,8 +103,7 @@ struct UpdateGlobalWhiteAddrArgs {
     file: Option<String>,
 }
 
-/// Returns `text`, or reads the secret from standard input if `text` is `-`. That way the secret is not visible in the
-/// list of processes.
+/// `-` reads the secret from standard input, which keeps it out of the list of processes.
 pub(super) fn read_secret(text: &str) -> Result<String, Failure> {
     if text != "-" {
         return Ok(text.to_owned());
@@ -166,7 +165,6 @@ async fn brokers_to_change(
     Ok((brokers, warnings))
 }
 
-/// Applies `change` at each targeted broker. `line_prefix` begins the line that is printed for each.
 async fn change_rules(
     cx: &Context,
     target: &Target,

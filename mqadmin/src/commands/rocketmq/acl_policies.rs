@@ -163,7 +163,7 @@ struct AclCheckArgs {
     source_ip: Option<String>,
 }
 
-/// Implements both `createAcl` and `updateAcl`. `operation` names the command in the report.
+/// `operation` names the command in the report.
 async fn merge_entries(cx: &Context, args: &EntryArgs, operation: &str) -> Outcome {
     let mut entry = PolicyEntryInfo::default();
     entry.actions = args.actions.0.clone();

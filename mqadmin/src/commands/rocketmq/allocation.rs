@@ -1,5 +1,5 @@
-//! `mqadmin allocateMQ`: previews how a topic's readable queues would be assigned to the given consumers by RocketMQ's
-//! "average" strategy, which divides them evenly.
+//! `mqadmin allocateMQ`: previews how RocketMQ's "average" strategy would assign a topic's readable queues to the given
+//! consumers.
 
 use std::collections::BTreeMap;
 

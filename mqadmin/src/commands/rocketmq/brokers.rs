@@ -128,8 +128,8 @@ async fn list_clusters(cx: &Context, args: &ClusterListArgs) -> Outcome {
     repeat(cx, args.interval, args.times, || cluster_table(cx, args)).await
 }
 
-/// A cell with the rate that the broker's statistics have under `key`. Its text adds the queue length and waiting time
-/// of the thread pool `pool`.
+/// The rate under `key` in the broker's statistics. The cell's text adds the queue length and waiting time of the
+/// thread pool `pool`.
 fn rate_cell(broker: &BrokerState, key: &str, pool: &str) -> Cell {
     let rate = broker
         .stats
@@ -186,7 +186,7 @@ async fn cluster_table(cx: &Context, args: &ClusterListArgs) -> Outcome {
     let addresses = cx.list_brokers(args.cluster.as_deref()).await?;
     let rows = states_of(cx, addresses).await;
     let failures = rows.iter().filter_map(unreachable_line);
-    // The text shows either rates or totals. JSON always has both: an empty heading hides a column only from the text.
+    // The text shows either rates or totals. JSON always has both.
     let shows_totals = args.more_stats;
     let rate_heading = |heading: &'static str| if shows_totals { "" } else { heading };
     let total_heading = |heading: &'static str| if shows_totals { heading } else { "" };
@@ -311,8 +311,7 @@ pub(crate) fn config_report(
     report.with_json(json.into())
 }
 
-/// The title above a server's settings, as in RocketMQ's mqadmin. It is only the address, unless the server is in
-/// `cluster_members`.
+/// The title above a server's settings, as in RocketMQ's mqadmin.
 fn title(addr: &str, cluster_members: &[BrokerAddress]) -> String {
     let Some(this_broker) = cluster_members.iter().find(|address| address.addr == addr) else {
         return addr.to_owned();
@@ -360,7 +359,7 @@ pub(crate) async fn update_config(cx: &Context, args: &UpdateBrokerConfigArgs) -
         .as_ref()
         .is_some_and(|broker| broker.contains(':'));
     // A new retention time also goes to the slaves, because a failover would otherwise undo it. But a broker that is
-    // given by its address is changed alone. `members` is empty if no slave is to be changed.
+    // given by its address is changed alone.
     let members = if args.update_all_broker || is_retention_time && !is_given_by_address {
         cx.list_brokers(None).await?
     } else {

@@ -50,8 +50,6 @@ enum Cleanup {
     ExpiredLog,
 }
 
-/// Without `-b` or `-c`, the cleanup runs on all masters and slaves. The report ends with `success`, or with `false` if
-/// any broker failed.
 async fn clean(cx: &Context, args: &CleanArgs, cleanup: Cleanup) -> Outcome {
     let brokers = if args.target.is_given() {
         args.target.members(cx).await?

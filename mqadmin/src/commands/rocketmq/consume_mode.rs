@@ -1,6 +1,5 @@
-//! `setConsumeMode` switches stock Java consumers between pulling and receive mode, which RocketMQ calls POP. With
-//! `--popShareQueueNum N`, each consumer also receives from the queues assigned to N other consumers; 0 or -1 means
-//! from all queues.
+//! `setConsumeMode` switches stock Java consumers between pulling and receive mode. With `--popShareQueueNum N`, each
+//! consumer also receives from the queues assigned to N other consumers; 0 or -1 means from all queues.
 
 use std::str::FromStr;
 
@@ -77,7 +76,6 @@ pub(crate) async fn set_mode_at(
         "--popShareQueueNum",
         "--mode POP",
     )?;
-    // `set_consume_mode` takes the share count for POP, and `None` for pull.
     let (mode, share) = match mode {
         Mode::Pop => ("POP", Some(share_count.max(0))),
         Mode::Pull => ("PULL", None),
