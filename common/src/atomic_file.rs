@@ -69,9 +69,9 @@ pub fn backup_path(path: &Path) -> PathBuf {
     with_suffix(path, ".bak")
 }
 
-/// Replaces the content of `path` and keeps the old content as `NAME.bak`. Creates missing folders. When this
-/// returns, the content is on disk. A new file gets mode 0644 less the umask, an existing file keeps its mode. If
-/// `path` is a symbolic link, its target is replaced.
+/// Replaces the content of `path` and keeps the old content as `NAME.bak`. Creates missing folders. When this returns,
+/// the content is on disk. A new file gets mode 0644 less the umask, and an existing file keeps its mode. If `path` is
+/// a symbolic link, its target is replaced.
 ///
 /// # Errors
 /// [`AtomicFileError::Io`]. The old content is then still in place, unless the failed step was syncing the folder or
@@ -192,7 +192,7 @@ fn write(path: &Path, content: &[u8], new_mode: u32) -> Result<(), AtomicFileErr
             false => Err(error),
         };
     }
-    // Back up the old content unless it is empty, since an empty file must not replace a usable backup.
+    // An empty file must not replace a usable backup.
     if old_metadata.is_some_and(|meta| meta.len() > 0) {
         keep_backup(&target)?;
     }
@@ -251,7 +251,7 @@ fn write_temporary(
     file.sync_all().map_err(io_error("sync", path))
 }
 
-/// Atomically makes `NAME.bak` a hard link to `target`, or a copy of it. `target` is not moved.
+/// Atomically makes `NAME.bak` a hard link to `target`, or a copy of it.
 fn keep_backup(target: &Path) -> Result<(), AtomicFileError> {
     let backup = backup_path(target);
     let staging = with_suffix(&backup, ".tmp");

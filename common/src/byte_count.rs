@@ -1,5 +1,4 @@
-//! Memory accounting: a shared count of the bytes that many owners hold, so that their total can be limited. Each owner
-//! holds a `Charge`, which releases its bytes when it is dropped.
+//! A shared count of the bytes that many owners hold, so that their total can be limited.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -36,7 +35,7 @@ impl ByteCount {
     }
 }
 
-/// A guard for bytes that are included in a `ByteCount` until the guard is dropped.
+/// Bytes that count in a `ByteCount` until this guard is dropped.
 #[derive(Debug)]
 pub struct Charge {
     count: ByteCount,

@@ -19,7 +19,7 @@ enum Source {
 #[derive(Debug, Clone)]
 pub struct ManualTime {
     now_ms: Arc<AtomicI64>,
-    /// The sum of all jumps made by `step_ms`, which the monotonic clock does not follow.
+    /// The sum of the jumps made by `step_ms`.
     stepped_ms: Arc<Mutex<i64>>,
 }
 
@@ -48,7 +48,7 @@ impl Clock {
     }
 
     /// Reads the wall clock and the monotonic clock. For a manual clock, `ManualTime::set_ms` and `ManualTime::advance`
-    /// move both readings, and [`ManualTime::step_ms`] moves only the wall clock.
+    /// move both, and [`ManualTime::step_ms`] moves only the wall clock.
     #[doc(hidden)]
     #[must_use]
     pub fn read(&self) -> ClockReading {

@@ -1,5 +1,5 @@
-//! Backward compatibility: aliases and wrappers for public items that were renamed or replaced, so that programs
-//! written against an earlier release still compile.
+//! Aliases and wrappers for public items that were renamed or replaced, so that programs written against an earlier
+//! release still compile.
 
 #[cfg(feature = "http")]
 pub use crate::http::HttpAcceptor as Entrance;

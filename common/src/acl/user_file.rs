@@ -4,8 +4,8 @@
 //! The file may be a local copy of the users in the catalog or on the master. A copy from the catalog records its
 //! `origin`: the catalog version, and a digest by which edits by hand are detected.
 //!
-//! The *active* users are those in force: they are in memory, and requests are checked against them. After startup,
-//! they change in three ways:
+//! The *active* users are those in memory, against which requests are checked. After startup, they change in three
+//! ways:
 //!
 //! - An admin request changes them: `save_or_revoke_in_memory`.
 //! - The master or the catalog sends all users: `replace_users`.
@@ -33,15 +33,14 @@ use crate::atomic_file::write_private_with_backup;
 use crate::user_text;
 
 pub const USERS_FILE: &str = "users.json";
-/// The size limit of the JSON. It is needed because each change writes the whole file, and a list of all entries must
-/// fit into a frame.
+/// The size limit of the JSON. Each change writes the whole file, and a list of all entries must fit into a frame.
 const MAX_LEN: usize = 8 << 20;
 /// The size limit for changes that add only Deny entries or source addresses. It is higher, so that access can still be
 /// restricted when the file has reached `MAX_LEN`. A change that adds no user, entry or address is never refused for
 /// size.
 const MAX_LEN_WITH_DENIALS: usize = 12 << 20;
-/// Parser limits without a cap on the number of JSON values. A handwritten file may omit optional members, which are
-/// added when it is saved. With a cap, the saved file could become unreadable.
+/// The number of JSON values has no cap. Saving adds the optional members that a handwritten file omits, so with a cap
+/// the saved file could become unreadable.
 const FILE_LIMITS: Limits = Limits {
     nodes: usize::MAX,
     ..Limits::LARGE
@@ -55,13 +54,12 @@ pub(super) struct UserFile {
     /// Why the current content of the file could not be applied.
     pub(super) load_error: Option<String>,
     unsaved: Option<UnsavedRevocations>,
-    /// Whether this is the only server that writes the file. If so, any other change was made by an operator. This is
-    /// `false` for a filter server, which reads its broker's file, and for a master whose file lies outside its store,
-    /// where other masters may use it too.
+    /// Whether this is the only server that writes the file, so that any other change is an operator's. It is `false`
+    /// for a filter server, which reads its broker's file, and for a master whose file lies outside its store, where
+    /// other masters may use it too.
     is_only_writer: bool,
 }
 
-/// Exists while the active users have revocations that could not be written to the file.
 struct UnsavedRevocations {
     /// The users that the file held when it was last read or written.
     in_file: Arc<Users>,
@@ -91,7 +89,6 @@ impl UserFile {
         })
     }
 
-    /// Rereads the file if something else has changed it, and retries writing unsaved revocations.
     pub(super) fn poll(&mut self) -> Poll {
         let outcome = self.read_if_changed();
         // Do not overwrite an invalid file: it may be an edit in progress.
@@ -117,7 +114,7 @@ impl UserFile {
         match read(&self.path) {
             Ok(users) if self.is_rolled_back_by(&users) => self.refuse_rollback(),
             Ok(mut users) => {
-                // Keep the names in `migrated`, since the new file may lack them.
+                // The new file may lack the names in `migrated`.
                 users.migrated.extend(self.users.migrated.iter().cloned());
                 // A handwritten file has no origin. It inherits that of the active users, so that its differences from
                 // the catalog are recognised as edits.
@@ -128,7 +125,7 @@ impl UserFile {
                         .clone()
                         .map(CatalogOrigin::with_unknown_revision);
                 }
-                // Replay the unsaved revocations onto the new content, so that the reload does not undo them.
+                // The reload must not undo the unsaved revocations.
                 if let Some(unsaved) = &mut self.unsaved {
                     let before = std::mem::replace(&mut unsaved.in_file, Arc::new(users.clone()));
                     users.replay_change(&before, &self.users);
@@ -188,8 +185,8 @@ impl UserFile {
         }
         tracing::warn!("access control: {load_error}");
         self.load_error = Some(load_error);
-        // Make the broker rewrite the file, by putting the same users into a new `Arc`. The broker writes the file
-        // whenever this `Arc` is not the one that it last saved.
+        // The broker rewrites the file whenever this `Arc` is not the one that it last saved, so put the same users
+        // into a new `Arc`.
         self.users = Arc::new(Users::clone(&self.users));
         Poll::Reloaded
     }
@@ -219,7 +216,6 @@ impl UserFile {
         Ok(())
     }
 
-    /// Makes `users` the active users although they could not be written, and remembers what the file holds.
     fn activate_unsaved(&mut self, users: Users, cause: String) {
         let before = std::mem::replace(&mut self.users, Arc::new(users));
         let in_file = self
@@ -295,8 +291,8 @@ pub fn declare_only_writer(control: &AccessControl) {
     }
 }
 
-/// Reloads the file now if it has changed. Meant for a server that shares the file with the server that writes it.
-/// Costs one `stat` if nothing has changed.
+/// Reloads the file if it has changed, for a server whose file another server writes. Costs one `stat` if nothing has
+/// changed.
 pub fn reload_changed_users(control: &AccessControl) {
     let mut sources = control.sources.lock();
     if sources
@@ -365,7 +361,7 @@ impl Users {
     /// The reverse of [`Users::list`] and [`Users::acls`].
     pub fn from_lists(users: &[UserInfo], acls: &[AclInfo]) -> Result<Self, UserError> {
         let mut all = Self::default();
-        // `true`: act with the rights of a super user.
+        // `true`: act with the rights of a Super user.
         users.iter().try_for_each(|user| all.create(user, true))?;
         acls.iter().try_for_each(|acl| all.merge_acl(acl))?;
         Ok(all)
@@ -384,8 +380,8 @@ impl Users {
     /// The hash is stored, and compared between brokers. It covers the `Debug` output of `Decision`, `Actions` and
     /// `Network`, so the names in these types must not change.
     pub fn digest(&self) -> String {
-        // A slave computes this hash before it acknowledges more of the log, so sends may be waiting. JSON would be too
-        // slow here, because encoding it allocates for each entry.
+        // JSON would be too slow here, because encoding it allocates for each entry. A slave computes this hash before
+        // it acknowledges more of the log, so sends may be waiting.
         let mut content = String::new();
         for (name, user) in &self.by_name {
             let _ = writeln!(

@@ -11,14 +11,13 @@ use super::entry::{Decision, Entry, ResourcePattern, keyword_of, parse_keyword};
 use super::file::Secret;
 use super::policy::{POLICY_TYPES, Policies, PolicyType};
 
-/// The prefix of a [`UserError`] in a broker's answer. Tools use it to distinguish such an error from other refusals
-/// with the same code.
+/// The prefix of a [`UserError`] in a broker's answer, by which tools tell it from other refusals with the same code.
 pub const USER_REMARK: &str = "ACL 2.0: ";
 
 const MAX_USERS: usize = 10_000;
-/// The limit on one user's entries that end in `*`. A check scans them linearly.
+/// The limit per user. A check scans these entries linearly.
 const MAX_PREFIX_ENTRIES: usize = 1_000;
-/// The maximum length of a name or password, in bytes.
+/// Applies to names and passwords, in bytes.
 const MAX_CREDENTIAL_LEN: usize = 255;
 const USER_TYPES: [(bool, &str); 2] = [(false, "Normal"), (true, "Super")];
 const USER_STATUSES: [(bool, &str); 2] = [(true, "enable"), (false, "disable")];
@@ -213,8 +212,8 @@ impl Users {
         let pattern = ResourcePattern::parse(resource)?;
         let mut policies = Policies::clone(&user.policies);
         policies.get_mut(policy).remove(|other| *other == pattern);
-        // Fail if nothing was removed but the user's other policy (Custom or Default) has the resource. RocketMQ's
-        // `mqadmin` cannot say which policy it means, and would otherwise report success while the entry stays active.
+        // Fail if the resource is only in the user's other policy. RocketMQ's `mqadmin` cannot say whether it means
+        // Custom or Default, and would otherwise report success while the entry stays active.
         if policies == *user.policies && policies.entries().any(|entry| entry.pattern == pattern) {
             let policy = keyword_of(&policy, &POLICY_TYPES);
             return Err(format!(

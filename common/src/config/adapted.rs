@@ -1,7 +1,7 @@
 //! RocketMQ settings that the configuration loader accepts with a warning, so that a file that works in RocketMQ also
 //! works in mini-MQ.
 
-/// The replacement for an out-of-range value that RocketMQ silently clamps, and the text of the warning.
+/// The replacement for an out-of-range value that RocketMQ silently clamps.
 pub(super) struct Clamped {
     pub(super) value: &'static str,
     pub(super) reason: &'static str,
@@ -21,7 +21,7 @@ pub(super) fn clamped(key: &str, value: &str) -> Option<Clamped> {
     }
 }
 
-/// Advice on what to use instead of a RocketMQ key that mini-MQ does not have.
+/// What to use instead of a RocketMQ key that mini-MQ does not have.
 pub(super) fn replacement_advice(key: &str) -> Option<&'static str> {
     key.starts_with("tiered").then_some(
         "it has no effect; in place of tiered storage, set archiveLocation and give topics a reserve.time \

@@ -102,7 +102,7 @@ pub enum ConfigError {
     /// An argument of `--set` without `=`.
     #[error("`--set {0}` is wrong: expected key=value")]
     NotAPair(String),
-    /// Wrong values. Reports all of them together.
+    /// All the wrong values.
     #[error("{}", .0.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))]
     Values(Vec<Problem>),
 }

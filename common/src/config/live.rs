@@ -1,5 +1,5 @@
-//! `Config`: the configuration of a running server. Reads take no lock. Updates at run time are atomic, and are saved
-//! to the properties file.
+//! The configuration of a running server. Reads take no lock. Updates at run time are atomic, and are saved to the
+//! properties file.
 //!
 //! An *overlay* is a set of values from outside this server, for example from the catalog. It overrides the local
 //! values. A later update of a key removes that key from the overlay.
@@ -29,7 +29,7 @@ pub type Snapshot<T> = Guard<Arc<T>>;
 /// startup and at every update.
 pub type Finish<T> = fn(&mut T) -> Result<(), Invalid>;
 
-/// The configuration of a running server.
+/// A server's current configuration values, and where each came from.
 pub struct Config<T: Section> {
     values: ArcSwap<T>,
     state: Mutex<State>,
@@ -53,8 +53,7 @@ struct State {
 }
 
 impl State {
-    /// Returns a copy of `values` in which `overlay` replaces the current overlay. Also returns the new content of
-    /// `overlaid`.
+    /// Returns a copy of `values` in which `overlay` replaces the current overlay, and the new content of `overlaid`.
     fn replace_overlay<T: Section>(
         &self,
         values: &T,
@@ -140,8 +139,7 @@ impl<T: Section> Config<T> {
         Self::resolve(sources, ordered, warnings, finish, clock)
     }
 
-    /// Builds the configuration from raw settings in order of increasing precedence. Collects all invalid values into
-    /// one error.
+    /// `ordered` has the settings in order of increasing precedence.
     fn resolve(
         sources: &Sources,
         ordered: Vec<RawSetting>,
@@ -154,8 +152,7 @@ impl<T: Section> Config<T> {
         let mut problems =
             sources.ignored_security_settings::<T>(&|key| effective_value_of::<T>(&effective, key));
         expand_paths::<T>(&mut effective, &mut warnings, &mut problems);
-        // `aclFile` defaults to an ACL file under RocketMQ's home folder or beside the configuration file. The loop
-        // below overrides that with an explicit setting.
+        // This is only the default of `aclFile`. The loop below overrides it with an explicit setting.
         let home = effective_value_of::<T>(&effective, "rocketmqHome");
         if let Some(file) =
             find_key::<T>("aclFile").and_then(|_| paths::find_acl_file(home, sources.file()))
@@ -302,7 +299,6 @@ impl<T: Section> Config<T> {
             let key = find_key::<T>(entry.key)
                 .ok_or_else(|| UpdateError::Unknown(entry.key.to_owned()))?;
             if !key.mutable {
-                // Tolerate an ignored key if the entry only repeats its current value.
                 let mut candidate = T::clone(&old);
                 if key.ignored.is_some()
                     && candidate
@@ -340,7 +336,7 @@ impl<T: Section> Config<T> {
             save_to_file(path, &new, &updated_keys)?;
         }
 
-        // Nothing can fail from here on: publish the values, and record their new origin.
+        // Nothing can fail from here on.
         let mut update = Update {
             changed: differences(&*old, &new),
             ..Update::default()
@@ -539,7 +535,6 @@ impl<T: Section> std::fmt::Debug for Config<T> {
     }
 }
 
-/// Collects the values, warnings and problems while the settings are applied one by one.
 struct Loader<T> {
     values: T,
     explicit_keys: HashMap<&'static str, Origin>,
@@ -596,8 +591,7 @@ impl<T: Section> Loader<T> {
                 reason,
             });
         }
-        // `remark` tells the operator that the value was clamped as in RocketMQ, or contains quotes or a `#` comment.
-        // It becomes a warning, or part of the error if the value cannot be parsed.
+        // `remark` becomes a warning, or part of the error if the value cannot be parsed.
         let (effective_value, remark) = match adapted::clamped(key.name, value) {
             Some(clamped) => (clamped.value, Some(clamped.reason)),
             None => (value, literal_syntax_warning(value)),
@@ -699,8 +693,6 @@ fn expand_paths<T: Section>(
     }
 }
 
-/// A warning if the value has quotes or a trailing `#` comment, which the properties format treats as part of the
-/// value.
 fn literal_syntax_warning(value: &str) -> Option<&'static str> {
     let value = value.trim();
     let quoted = |quote| value.len() > 1 && value.starts_with(quote) && value.ends_with(quote);
