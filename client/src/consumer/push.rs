@@ -125,7 +125,7 @@ impl PushConsumerBuilder {
         O: Into<Outcomes>,
     {
         self.start(Box::new(move |mut deliveries| {
-            // The batch size is 1. A clone of the message is kept, so that `outcomes` can record the handler's error in
+            // The batch size is 1. Keep a clone of the message, so that `outcomes` can record the handler's error in
             // it.
             let delivery = deliveries.swap_remove(0);
             let retained = [delivery.clone()];
@@ -175,8 +175,7 @@ impl PushConsumerBuilder {
         O: Into<OrderedOutcome>,
     {
         self.spec.settings.is_ordered = true;
-        // Turn `max_span` off. It limits how far consumption runs ahead of a stuck message. An ordered handler never
-        // runs ahead of one.
+        // `max_span` limits how far consumption runs ahead of a stuck message, which an ordered handler never does.
         self.spec.settings.limits.span = None;
         if let Some(receiving) = &mut self.spec.settings.receiving {
             receiving.in_order = true;

@@ -71,7 +71,7 @@ impl ReceiverBuilder {
     }
 
     /// The memory budget for the bodies of received messages: 100 MiB by default. While it is used up, each `receive`
-    /// decompresses at most one message from each broker, and gives the other compressed ones back.
+    /// decompresses at most one message from each broker, and gives the other compressed messages back.
     pub fn max_held_bytes(mut self, bytes: usize) -> Self {
         self.spec.settings.limits.bytes = bytes;
         self

@@ -55,7 +55,7 @@ impl StartOffset {
 enum Fallback {
     Offset(i64),
     Time(i64),
-    /// As `Time`, but the group has no offset in any queue of the topic. So this fallback also overrides the broker's
+    /// As `Time`, but the group has no offset in any queue of the topic, so this fallback also overrides the broker's
     /// ambiguous 0.
     TimeOfNewGroup(i64),
 }
@@ -64,8 +64,8 @@ pub(super) struct StartOffsets {
     membership: Arc<Membership>,
     store: OffsetStore,
     recorded_topics: Mutex<HashMap<String, Arc<OnceCell<()>>>>,
-    /// The fallback of each queue. A queue with neither a stored offset nor an entry here is read from its beginning.
-    /// Such a queue was added after the subscription, or its broker has lost an offset that this consumer had seen.
+    /// A queue with neither a stored offset nor a fallback is read from its beginning. Such a queue was added after the
+    /// subscription, or its broker has lost an offset that this consumer had seen.
     fallbacks: Mutex<BTreeMap<MessageQueue, Fallback>>,
 }
 
@@ -93,9 +93,9 @@ impl StartOffsets {
         let Membership { core, settings, .. } = &*self.membership;
         let has_local_offsets =
             matches!(&self.store, OffsetStore::File(file) if file.has_topic(topic));
-        // Record no fallbacks, so that queues without an offset are read from the beginning. That is right for the
-        // retry topic, whose messages must all be consumed. It is also right if a broadcasting consumer has read the
-        // topic before, since a queue that is missing from its offset file is then a new one.
+        // Without fallbacks, queues that have no offset are read from the beginning. The retry topic's messages must
+        // all be consumed. And if a broadcasting consumer has read the topic before, a queue that is missing from its
+        // offset file is new.
         if has_local_offsets || topic.starts_with(name::RETRY_PREFIX) {
             return;
         }
@@ -142,7 +142,7 @@ impl StartOffsets {
         }
     }
 
-    /// Returns the queue's start offset, and discards its fallback, which applies only once.
+    /// Discards the queue's fallback, which applies only once.
     pub(super) async fn resolve(&self, queue: &MessageQueue) -> Result<StartOffset> {
         // The application may have assigned this queue without subscribing, so its topic may have no fallbacks yet. If
         // there is no route, the topic is recorded without fallbacks, and is read from its beginning once it appears.
@@ -155,10 +155,10 @@ impl StartOffsets {
     }
 
     /// Commits the recorded end offsets of the queues in which the group has no offset. Otherwise a member that
-    /// subscribes later could be assigned such a queue, start at a later end, and skip messages.
+    /// subscribes later could get such a queue, start at a later end, and skip messages.
     ///
-    /// Does nothing if any fallback is a time; each offset is then committed when its queue is assigned. With
-    /// `StartFrom::End`, a time means that a broker has not returned a queue's end, and a commit would wait for that
+    /// Does nothing if any fallback is a time. Each offset is then committed when its queue is assigned. With
+    /// `StartFrom::End`, a time means that a broker did not return a queue's end, and a commit would wait for that
     /// broker again.
     pub(super) async fn commit_end_offsets(&self, topic: &str) {
         let fallbacks = self.fallbacks_of(topic);
@@ -202,14 +202,12 @@ impl StartOffsets {
         let fallback = self.fallbacks.lock().get(queue).copied();
         Ok(match (stored, fallback) {
             (Some(offset @ 1..), _) => StartOffset::Stored(offset),
-            // A new group starts at its configured time, unless it has really committed an offset by now.
             (_, Some(Fallback::TimeOfNewGroup(time))) if !self.has_offset(queue).await? => {
                 self.at_time(queue, time).await?
             }
             // A stored 0 may be only the broker's default answer, so it is `Chosen` too, and will be committed.
             (Some(0), _) | (_, None | Some(Fallback::Offset(0))) => StartOffset::Chosen(0),
-            // The queue's broker joined after the group began to consume the topic. All its messages are new to the
-            // group, so ignore the fallback.
+            // All messages of a broker that joined later are new to the group, so ignore the fallback.
             _ if self.is_broker_newer_than_group(queue).await => StartOffset::Chosen(0),
             (_, Some(Fallback::Offset(offset))) => StartOffset::Chosen(offset),
             (_, Some(Fallback::Time(time) | Fallback::TimeOfNewGroup(time))) => {
@@ -238,11 +236,9 @@ impl StartOffsets {
     }
 }
 
-/// A group may lack an offset in a queue because the group is new, or because the queue's broker was added later. In
-/// the second case the group must not skip the queue's messages, and this function returns true. It recognises the case
-/// by two facts: the group has offsets at another broker, and this queue's messages begin after the last message
-/// consumed there. The first fact alone proves nothing, since another member of a new group may have just stored those
-/// offsets.
+/// Whether the queue's broker was added after the group began to consume the topic. It was if the group has offsets at
+/// another broker, and this queue's messages begin after the last message consumed there. The offsets alone prove
+/// nothing, because another member of a new group may have just stored them.
 async fn is_at_added_broker(core: &Arc<Core>, group: &str, queue: &MessageQueue) -> bool {
     let Ok(route) = core.route(&queue.topic).await else {
         return false;
@@ -266,8 +262,8 @@ async fn is_at_added_broker(core: &Arc<Core>, group: &str, queue: &MessageQueue)
                 .await
                 .ok()?
                 .filter(|offset| *offset > 0)?;
-            // Search `queue` for the time of that last consumed message. If the search returns the queue's first
-            // offset, assume that the queue began after that message.
+            // If a search for the last consumed message's time returns the first offset of `queue`, assume that the
+            // queue began after that message.
             let nearest_offset = core
                 .offset_at(
                     OffsetSource::Master,

@@ -1,5 +1,5 @@
-//! The dispatch loop of a push consumer in receive mode. It requests as many messages as there are free handlers, and
-//! acknowledges, retries or rejects each message according to its handler's outcome.
+//! The dispatch loop of a push consumer in receive mode. It requests as many messages as its free handlers can take,
+//! and settles each according to the handler's outcome.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,9 +18,8 @@ use crate::consumer::outcome::Outcome;
 use crate::consumer::settings::MAX_INVISIBLE;
 use crate::error::Error;
 
-/// Each handler call takes one of `concurrency` permits. It keeps the permit while its messages are settled, so that
-/// unsettled messages do not pile up. After this time it releases the permit anyway, so that one slow broker does not
-/// block the messages of other brokers.
+/// A handler call keeps its permit while its messages are settled, so that unsettled messages do not pile up. After
+/// this time it releases the permit anyway, so that one slow broker does not block the messages of other brokers.
 const SLOW_BROKER_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(in crate::consumer) async fn handle_each(inbox: Arc<Inbox>, handler: Arc<Handler>) {
@@ -94,15 +93,14 @@ async fn handle(
     }
 }
 
-/// Settles the message as `outcome` says. If that fails for good, the failure is reported as a lost commit, and the
-/// broker will redeliver the message.
+/// If settling fails for good, a lost commit is reported, and the broker redelivers the message.
 async fn settle(membership: &Membership, message: &Taken, outcome: Outcome) {
     loop {
         let settled = match outcome {
             Outcome::Done => message.ack().await,
             Outcome::Retry => message.retry().await,
             Outcome::RetryAtLevel(level) => {
-                // `Outcome::retry_after` packs its delay into `level` as a negative number, which `delay` unpacks.
+                // `Outcome::retry_after` encodes its delay in `level`.
                 let delay = outcome
                     .delay()
                     .unwrap_or_else(|| default_delay_of_level(level));

@@ -1,8 +1,8 @@
-//! Fetches a consumer's messages from each topic at each broker. Each such *source* has at most one request in flight.
+//! Fetches a consumer's messages from its sources. Each source has at most one request in flight.
 //!
 //! `receive` starts a long poll at every source, and returns with the first messages that arrive. The other polls keep
-//! running, and may bring messages for which no call is waiting. The broker hides such messages from the whole group
-//! for their invisible time. So they are buffered only briefly for the next call, and then given back.
+//! running, and may bring messages for which no call is waiting. The broker hides these from the whole group, so they
+//! are buffered only briefly for the next call, and then given back.
 //!
 //! The consumer uses its `Inbox` in this order:
 //!
@@ -122,9 +122,9 @@ impl Inbox {
     /// Waits, for up to `ANSWER_TIMEOUT`, until every source has been tried once. That first request makes the broker
     /// store a new group's start offsets.
     ///
-    /// With `StartFrom::End`, those offsets are the queues' ends. The application may begin to send as soon as this
-    /// returns, and an end that is looked up later could skip its messages. So if a broker has not answered in time, a
-    /// new group reads that broker's queues from the beginning.
+    /// With `StartFrom::End`, those offsets are the queues' ends. If a broker has not answered in time, a new group
+    /// reads its queues from the beginning instead. The application may begin to send as soon as this returns, so an
+    /// end that is looked up later could skip those messages.
     pub(in crate::consumer) async fn wait_for_start_offsets(&self) {
         let all_tried = self.membership().health.wait_until_all_tried();
         if timeout(ANSWER_TIMEOUT, all_tried).await.is_ok() {
@@ -259,9 +259,9 @@ impl Inbox {
                 {
                     self.fetch_if_idle(entry, FetchKind::Messages { max, until });
                 }
-                // After the deadline, the answers to polls that have just ended may still be on their way. That is
-                // always so if `wait` is zero. Wait for those answers, but not for polls that a broker may hold longer.
-                // If no such answer is due, `wake_at` is `None` and the call ends.
+                // After the deadline, the answers to polls that have just ended may still be on their way, as they
+                // always are if `wait` is zero. Wait for those answers, but not for polls that a broker may hold
+                // longer.
                 if now < deadline {
                     Some(deadline)
                 } else {

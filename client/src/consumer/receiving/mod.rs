@@ -2,9 +2,7 @@
 //!
 //! Terms of this folder:
 //!
-//! - A *source* is one topic at one broker.
 //! - A *receipt* identifies one delivery of a message, and a `Taken` is a message with its receipt.
-//! - To *settle* a message is to acknowledge, retry or reject it, or to give it back.
 //! - To *give back* a message is to make it visible again at once, before the application has seen it. The delivery
 //!   then does not count as an attempt.
 

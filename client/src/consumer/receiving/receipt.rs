@@ -1,4 +1,4 @@
-//! Sends the requests that *settle* a message (acknowledge, retry, reject, give back) or extend its invisible time.
+//! Sends the requests that settle a message or extend its invisible time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,8 +35,7 @@ pub(super) struct Receipt {
     pub(super) queue: Arc<MessageQueue>,
     /// When the broker handed out the message, in ms.
     pub(super) pop_time: i64,
-    /// A check value that the broker sent with the delivery, and that must be echoed. It travels in RocketMQ's protocol
-    /// field `revive_qid`.
+    /// A check value from the broker, which must be echoed. It travels in RocketMQ's field `revive_qid`.
     pub(super) checksum: i32,
     pub(super) offset: i64,
 }
@@ -67,7 +66,7 @@ pub(super) struct Settler {
     pub(super) membership: Arc<Membership>,
     /// How many received messages this consumer or the application still holds.
     pub(super) held: AtomicUsize,
-    /// The messages that are not settled yet, tracked to detect stalled queues.
+    /// Tracked to detect stalled queues.
     pub(super) unsettled: Mutex<UnsettledMessages>,
     /// Cancelled when a stopping consumer has finished waiting for its handlers. From then on no request is retried,
     /// and no handler runs.
@@ -128,8 +127,8 @@ impl Settler {
             .try_for_each(|result| effects.track(result))
     }
 
-    /// Asks the broker to apply `change` to one message. For a retry or a rejection, pass `delivery`: its error text
-    /// goes to the broker, and it is needed to report a dead letter.
+    /// For a retry or a rejection, pass `delivery`. Its error text goes to the broker, and it is needed to report a
+    /// dead letter.
     pub(super) async fn change(
         &self,
         receipt: &Receipt,
@@ -258,8 +257,7 @@ impl Settler {
     }
 }
 
-/// Whether the answer to a `VisibilityChange` shows that the message will not come again. The broker then issues no new
-/// receipt, so `pop_time` is 0.
+/// The broker issues no new receipt for a message that will not come again, so `pop_time` is 0.
 fn shows_no_redelivery(answer: &Command) -> bool {
     answer
         .header()

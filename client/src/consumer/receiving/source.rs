@@ -2,8 +2,7 @@
 //!
 //! With `StartFrom::End`, a new group skips old messages, but must get all that are sent after the consumer has
 //! started. So the first `fetch` looks up the queues' end offsets and passes them to the broker. If that lookup fails
-//! or comes too late, a new group reads from the beginning instead, since an end offset that is looked up later could
-//! skip such messages.
+//! or comes too late, a new group reads from the beginning instead.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -132,8 +131,8 @@ impl MessageSource {
                 )
             });
         let ends = try_join_all(Vec::from_iter(ends)).await;
-        // Clear the flag even if the lookup has failed. If `cancel_start_at_end` cleared it meanwhile, the ends may lie
-        // past messages sent since the start, and are discarded.
+        // Clear the flag even if the lookup has failed, because a later lookup could skip messages sent since the
+        // start. For the same reason, discard the ends if `cancel_start_at_end` has cleared the flag meanwhile.
         let is_in_time = self.begins_at_end.swap(false, Ordering::Relaxed);
         let ends = Vec::from_iter(ends?.iter().map(i64::to_string));
         Ok((is_in_time && !ends.is_empty()).then(|| ends.join(",")))
@@ -195,7 +194,6 @@ impl MessageSource {
             hold: poll_time,
             indicator: &self.health,
         };
-        // `liveness.call` abandons the poll if the broker is unresponsive and `may_give_up` returns true.
         let may_give_up = || {
             stopping.is_cancelled()
                 || core
@@ -245,7 +243,6 @@ impl MessageSource {
         let mut queue = None::<Arc<MessageQueue>>;
         for record in split_records(answer.body.clone()) {
             let record = record.map_err(|error| Error::bad_answer(addr, error))?;
-            // Consecutive records of one queue share its `Arc`.
             queue.take_if(|queue| queue.queue_id != record.queue_id());
             let queue = queue.get_or_insert_with(|| {
                 Arc::new(MessageQueue::new(

@@ -1,8 +1,7 @@
 //! Reports the stalled queues of a consumer in receive mode.
 //!
-//! The consumer's own records, in `unsettled`, show only which queues may be stalled. They lack two facts: whether the
-//! group's settings demand ordered delivery, and each queue's oldest unacknowledged offset. So each check asks the
-//! brokers of the suspect queues for both.
+//! The records in `unsettled` show only which queues may be stalled. Each check asks the brokers of those queues
+//! whether the group's settings demand ordered delivery, and for each queue's oldest unacknowledged offset.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -52,8 +51,7 @@ pub(in crate::consumer) async fn report_stalls(inbox: Arc<Inbox>) {
             (broker, group)
         });
         let group_by_broker = BTreeMap::from_iter(join_all(answers).await);
-        // Queues that are still stalled take their indicators over from `previous`. The other indicators are dropped at
-        // the end of this round, which clears their reports.
+        // The indicators that remain in `previous` are dropped at the end of this round, which clears their reports.
         let mut previous = std::mem::take(&mut indicators);
         for queue in suspects {
             let group = &group_by_broker[&queue.broker_name];

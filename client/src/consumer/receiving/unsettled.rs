@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use crate::consumer::health::{STALLED_AFTER, STALLED_AFTER_FAILURES};
 use crate::error::Error;
 
-/// The tracked messages, by queue and offset.
+/// By queue and offset.
 #[derive(Default)]
 pub(super) struct UnsettledMessages(BTreeMap<Arc<MessageQueue>, BTreeMap<i64, Entry>>);
 
@@ -59,7 +59,7 @@ impl Entry {
             (DeliveryState::Held { .. }, _) => true,
             // Without ordering, no later message waits for a retry.
             (DeliveryState::Returned, _) if !progress.is_ordered => false,
-            // This message is either the oldest unacknowledged one, which blocks the queue, or is already finished.
+            // If this is the oldest unacknowledged message, it blocks the queue. Otherwise it is already finished.
             (_, Some(oldest)) if oldest >= offset => oldest == offset,
             // The broker reports no offset, or an earlier one, so this message's state is unknown. Keep tracking it for
             // a limited time.
