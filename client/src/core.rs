@@ -1,6 +1,5 @@
 //! The state that all producers and consumers of one [`Client`](crate::Client) share (`MQClientInstance` of RocketMQ
-//! 4.9.8). Each producer and consumer registers here under its group's name. In this file, a *member* is such a
-//! registered producer or consumer.
+//! 4.9.8). Each registers here as a *member*, under its group's name.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -89,7 +88,7 @@ pub(crate) struct Core {
     /// The addresses of the masters for which `call` has already warned that no slave is in sync.
     pub(crate) masters_without_slave: DashMap<String, ()>,
     pub(crate) unique_keys: UniqueKeyGenerator,
-    /// The runtime on which cleanup tasks are spawned when the application drops a producer or consumer.
+    /// For spawning from outside the runtime, as when the application drops a producer or consumer.
     pub(crate) runtime: tokio::runtime::Handle,
     cleanup_tasks: TaskTracker,
     /// By broker address: the id of the connection on which the broker confirmed that it supports timed messages.
@@ -147,7 +146,6 @@ impl Core {
         ));
         self.spawn_until_stop(send_heartbeats(weak.clone()));
         self.spawn_until_stop(poll_lost_masters(weak.clone()));
-        // The endpoint is a URL that lists the name servers.
         if let Some(url) = self.settings.endpoint.clone() {
             self.spawn_until_stop(refresh_name_servers(
                 weak,
@@ -199,7 +197,7 @@ impl Core {
         expect_success(addr, answer)
     }
 
-    /// Makes all consumers rebalance. Also requests a heartbeat, because the route may have new brokers.
+    /// Also requests a heartbeat, because the route may have new brokers.
     pub(crate) fn route_changed(&self) {
         self.request_heartbeat();
         for consumer in &self.consumers {
@@ -221,7 +219,7 @@ impl Core {
         topics.into_iter().collect()
     }
 
-    /// Runs the cleanup of a dropped producer or consumer in the background. The client's shutdown waits for it.
+    /// The client's shutdown waits for `work`.
     pub(crate) fn spawn_cleanup(&self, work: impl Future<Output = ()> + Send + 'static) {
         self.cleanup_tasks.spawn_on(work, &self.runtime);
     }

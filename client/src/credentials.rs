@@ -1,4 +1,4 @@
-//! The credentials that sign a client's requests: either fixed, or supplied by a callback of the application.
+//! The credentials that sign a client's requests, either fixed or from the application's callback.
 
 use std::panic::RefUnwindSafe;
 use std::sync::Arc;

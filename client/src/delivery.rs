@@ -38,7 +38,7 @@ struct DeliveryInner {
     recipient: Option<Arc<Recipient>>,
 }
 
-/// The namespace and group of the consumer that fetched a message, for its OpenTelemetry span.
+/// The consumer that fetched a message, for the message's OpenTelemetry span.
 #[cfg_attr(not(feature = "opentelemetry"), expect(dead_code))]
 pub(crate) struct Recipient {
     pub(crate) namespace: String,
@@ -141,8 +141,7 @@ impl Delivery {
         &self.shared.failure
     }
 
-    /// The topic to which the message was sent. A redelivery from the group's retry topic also returns that original
-    /// topic.
+    /// The topic to which the message was sent, even if it is redelivered through the group's retry topic.
     pub fn topic(&self) -> &str {
         &self.shared.topic
     }

@@ -26,7 +26,7 @@ const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) struct Dialler {
     pub(crate) name_servers: Arc<NameServers>,
-    /// Whether the client dials a server that runs in this process at its local address, instead of the advertised one.
+    /// Whether a server in this process is dialled at its local address instead of its advertised one.
     pub(crate) uses_local_addresses: bool,
 }
 
@@ -61,7 +61,6 @@ impl Dialler {
         Err(failures.join("; ").into())
     }
 
-    /// Verifies the server's fingerprint if one is known.
     async fn dial_directly(&self, addr: &str, mut attempt: Attempt<'_>) -> OpenResult {
         let (connection, remoting) = (attempt.dial(addr).await?, attempt.client);
         let fingerprints = &self.name_servers.fingerprints;
@@ -72,8 +71,8 @@ impl Dialler {
             }
         } else if let Some(broker) = fingerprints.broker_of(addr)
             // `addr` is a filter server. It has no fingerprint, but runs beside its broker, so the broker is probed
-            // instead. An existing connection to the broker was verified when it opened, so it needs no probe. If the
-            // broker does not answer the probe, the filter server is accepted.
+            // instead, unless it already has a verified connection. If the broker does not answer the probe, the filter
+            // server is accepted.
             && remoting.connection(&broker).is_none()
             && let Ok(probe) = attempt.dial(&broker).await
             && let Ok(false) = self.is_expected_broker(&broker, &probe, remoting).await

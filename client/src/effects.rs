@@ -1,7 +1,7 @@
 //! Tracks whether a client call that makes several requests may already have changed something on a server.
 //!
-//! Applications take [`Error::never_sent`] to mean that a failed call is safe to repeat. But even if the failed request
-//! was never sent, another request of the same call may have taken effect. The error is then wrapped in
+//! Applications take [`Error::never_sent`] to mean that a failed call is safe to repeat. If the failed request was
+//! never sent, but another request of the same call may have taken effect, the error is wrapped in
 //! `Error::Interrupted`, for which `never_sent` is false. Pass only the results of mutating requests to `SideEffects`.
 
 use crate::error::{Error, Result};

@@ -31,7 +31,7 @@ pub(super) struct ConsumerSpec {
     pub(super) core: Arc<Core>,
     pub(super) group: String,
     pub(super) settings: Settings,
-    /// The subscriptions: the filter for each topic.
+    /// By topic.
     pub(super) filters: BTreeMap<String, Filter>,
     /// The manually assigned queues, with namespaced topics. `None` if queues come from rebalancing.
     pub(super) manual_queues: Option<Vec<MessageQueue>>,
@@ -125,7 +125,6 @@ impl ConsumerSpec {
                 }
             }
         }
-        // Clears the reports about broker sets that have left a route but are not down.
         membership.spawn(watch_absent_sets(membership.clone()));
         let is_manually_assigned =
             matches!(&handle.mode, Mode::Pulling(assignment) if assignment.is_manual);
@@ -136,7 +135,7 @@ impl ConsumerSpec {
         Ok(Arc::new(handle))
     }
 
-    /// Validates the settings and creates the consumer, which does not join the group yet.
+    /// The consumer does not join the group yet.
     async fn build(self, handler: Option<HandlerFn>) -> Result<Arc<Consumer>> {
         let Self {
             core, mut settings, ..
@@ -199,7 +198,7 @@ fn new_subscription(core: &Core, topic: &str, filter: Filter) -> Result<Subscrip
     Subscription::new(topic, filter)
 }
 
-/// If this client already has a consumer of the group, waits for it if it is stopping, and fails otherwise. Brokers
+/// Fails if this client already has a consumer of the group, or waits for that consumer if it is stopping. Brokers
 /// cannot tell two such consumers apart, so the new one would get the queue locks of the one that is still draining.
 async fn wait_for_predecessor(core: &Core, group: &str) -> Result<()> {
     let predecessor = core
@@ -387,7 +386,7 @@ impl Consumer {
     }
 }
 
-/// The client uses this for its heartbeats, and to answer requests from brokers and admin tools.
+/// The consumer as the client sees it, for heartbeats and for requests from brokers and admin tools.
 struct RegisteredConsumer(Arc<Consumer>);
 
 impl ConsumerMember for RegisteredConsumer {

@@ -21,13 +21,13 @@ pub(super) const MAX_INVISIBLE: Duration =
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum StartFrom {
     /// At the end: the group gets every message that is sent after its first consumer has finished starting. It may
-    /// also get older messages: those of a topic so young that they are all still in the broker's memory, as in
-    /// RocketMQ, and those of a broker that was unavailable during that start.
+    /// also get older messages, if their broker was unavailable during that start, or, as in RocketMQ, if the topic is
+    /// so young that all its messages are still in the broker's memory.
     #[default]
     End,
     /// At the beginning.
     Beginning,
-    /// At the first message stored at or after that time, ms since 1970.
+    /// At the first message stored at or after this time, in ms since 1970.
     Time(i64),
 }
 
@@ -136,14 +136,14 @@ impl Settings {
         }
     }
 
-    /// How many messages a pull requests. Large pulls are cheaper for the broker. But if the buffer's limit is low, the
-    /// default is smaller, so that one pull does not exceed the limit by much.
+    /// Large pulls are cheaper for the broker. The default shrinks with the buffer's limit, so that one pull does not
+    /// exceed the limit by much.
     pub(crate) fn pull_batch(&self) -> i32 {
         let default_batch = (self.limits.messages / 2).clamp(32, 256);
         self.pull_batch.unwrap_or(default_batch as i32)
     }
 
-    /// How many bytes a pull requests, so that one answer does not use up a small memory budget. `None` leaves it to
+    /// Limits the size of a pull's answer, so that it does not use up a small memory budget. `None` leaves the limit to
     /// the broker.
     pub(crate) fn pull_bytes(&self) -> Option<i32> {
         const MAX_ANSWER_BYTES: usize = 16 << 20;

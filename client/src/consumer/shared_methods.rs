@@ -1,5 +1,4 @@
-//! Macros that generate the public methods common to several consumer types and their builders, so that each method is
-//! written and documented once.
+//! Macros for the public methods that several consumer types or their builders share.
 
 /// The settings that push and pull consumers share.
 macro_rules! shared_settings {
@@ -46,8 +45,8 @@ macro_rules! shared_settings {
         }
 
         /// The memory budget for the bodies of unconsumed messages: 100 MiB by default. Fetching and decompression
-        /// pause while it is used up. One decompressed body, or one answer of a broker, may exceed the budget. All
-        /// queues share the budget; if there are several, each takes at most half.
+        /// pause while it is used up. One decompressed body, or one answer of a broker, may exceed it. If the consumer
+        /// has several queues, they share the budget, and each takes at most half.
         pub fn max_held_bytes(mut self, bytes: usize) -> Self {
             self.spec.settings.limits.bytes = bytes;
             self

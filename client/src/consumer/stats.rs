@@ -57,8 +57,7 @@ impl Stats {
         self.started.elapsed().as_secs()
     }
 
-    /// Applies `change` to the topic's bucket for `second`, and adds `failures` to that minute's count. Drops counts
-    /// that are older than their window.
+    /// Also drops the counts that are older than their window.
     fn update_bucket(
         &self,
         second: u64,

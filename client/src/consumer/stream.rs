@@ -15,9 +15,8 @@ use crate::Delivery;
 
 /// A message from a `MessageStream`. Its queue's committed offset cannot pass it until it is acknowledged.
 ///
-/// If it is dropped unacknowledged, this consumer does not get it again; only the queue's next owner does. Later
-/// messages keep arriving until the consumer's buffer limits are reached, and the consumer then reports
-/// [`Error::Stalled`](crate::Error::Stalled).
+/// If it is dropped unacknowledged, only the queue's next owner gets it again. Later messages keep arriving until the
+/// consumer's buffer limits are reached, and the consumer then reports [`Error::Stalled`](crate::Error::Stalled).
 #[derive(Clone)]
 #[must_use = "a message that is not acknowledged holds up its queue"]
 pub struct Received {

@@ -23,7 +23,7 @@ struct HandlerCall<'a> {
 }
 
 impl<'a> HookScope<'a> {
-    /// Clears the errors that earlier attempts recorded in the messages, and runs the `before` hooks.
+    /// Also clears the errors that earlier attempts recorded in the messages.
     pub(super) fn begin(
         membership: &'a Membership,
         queue: &'a MessageQueue,

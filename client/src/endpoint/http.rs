@@ -1,4 +1,4 @@
-//! Downloads the name servers' addresses from the *endpoint*, a configured HTTP URL.
+//! The HTTP request to the endpoint.
 
 use std::io::Read;
 use std::time::Duration;
