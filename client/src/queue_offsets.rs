@@ -38,7 +38,6 @@ impl Core {
         header_of(&addr, &self.call(&addr, request, timeout).await?)
     }
 
-    /// The offset after the last message of a queue.
     pub(crate) async fn max_offset(
         &self,
         source: OffsetSource,
@@ -136,8 +135,8 @@ impl Core {
         Ok(none_if_refused::<NoHeader>(response::QUERY_NOT_FOUND, answer)?.is_some())
     }
 
-    /// A group's offset in a queue at the broker `addr`. For a group without a committed offset, this is the broker's
-    /// default start offset, or `None` if the broker answers "not found".
+    /// For a group without a committed offset, returns the broker's default start offset, or `None` if the broker
+    /// answers "not found".
     pub(crate) async fn stored_offset(
         &self,
         addr: &str,

@@ -3,8 +3,7 @@
 
 use std::hash::{BuildHasher, Hasher, RandomState};
 
-/// 64 random bits. Each `RandomState` has different keys, seeded by the operating system, so even its hash of no input
-/// is random.
+/// Each `RandomState` has different keys, seeded by the operating system, so even its hash of no input is random.
 pub(crate) fn bits() -> u64 {
     RandomState::new().build_hasher().finish()
 }

@@ -101,8 +101,8 @@ impl Allocation {
         member_ids.sort_by(|a, b| java_order(a, b));
         let mut assigned: Vec<MessageQueue> = Vec::new();
         let mut is_member = false;
-        // If a broker has not yet noticed the end of an old connection, it lists this client twice. The other members
-        // leave two shares of the queues to this client, so it must take both.
+        // A broker that has not yet noticed the end of an old connection lists this client twice. The other members
+        // then leave two shares of the queues to this client, so it must take both.
         for (index, _) in member_ids
             .iter()
             .enumerate()
@@ -256,7 +256,6 @@ fn nearby(
                 assigned.extend(inner.allocate(client_id, queues, room_members)?)
             }
             Some(_) => {}
-            // No member is in this room, so all members share its queues.
             None => assigned.extend(inner.allocate(client_id, queues, member_ids)?),
         }
     }

@@ -72,7 +72,7 @@ impl ServerRequests for BrokerRequests {
     }
 }
 
-/// On an error, the caller refuses the request, with the error's text as the remark.
+/// The text of an error becomes the remark of the refusal.
 fn handle(core: &Arc<Core>, command: &Command, answers: &mut Answers<'_>) -> Result<(), String> {
     match command.code {
         request::NOTIFY_CONSUMER_IDS_CHANGED => {
@@ -225,8 +225,8 @@ fn handle_reply(core: &Arc<Core>, command: &Command) -> Result<(), String> {
         tracing::debug!(%correlation, "nobody waits for this reply any more");
         return Ok(());
     };
-    // The reply is not a stored record, but a `Delivery` needs one. So encode a record from the header, with zeros for
-    // the offsets. Java prints addresses with a leading `/`.
+    // A `Delivery` needs a stored record, so encode one from the reply's header, with zeros for the offsets. Java
+    // prints addresses with a leading `/`.
     let unspecified = SocketAddr::from(([0, 0, 0, 0], 0));
     let host = |text: &str| text.trim_start_matches('/').parse().unwrap_or(unspecified);
     let record = RecordFields {

@@ -89,8 +89,8 @@ impl Route {
             .map_or(&[], Vec::as_slice)
     }
 
-    /// The route to use for a topic that brokers will create on the first send. `self` is the route of the template
-    /// topic. The result has up to `queues` queues at each broker.
+    /// The provisional route of `topic`, with up to `queues` queues at each broker. `self` is the route of the template
+    /// topic.
     pub(crate) fn for_new_topic(&self, topic: &str, queues: i32) -> Self {
         let mut data = self.data.clone();
         for queue_data in &mut data.queue_datas {

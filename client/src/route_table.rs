@@ -22,13 +22,13 @@ pub(crate) struct RouteTable {
     pub(crate) fetch_locks: DashMap<Arc<str>, Arc<tokio::sync::Mutex<()>>>,
     /// By topic: the error of the last fetch, if no name server answered it.
     pub(crate) failed_fetches: DashMap<Arc<str>, FailedFetch>,
-    /// By topic: the names of the broker sets whose masters have left the topic's route, and when they left.
+    /// By topic: the broker sets whose masters are lost, and since when.
     lost: DashMap<Arc<str>, BTreeMap<String, Instant>>,
     /// By topic: when an error last made the client fetch the route again.
     last_error_refresh: DashMap<Arc<str>, Option<Instant>>,
     /// The addresses of all brokers in the routes, by name and id.
     brokers: RwLock<HashMap<String, BTreeMap<i64, String>>>,
-    /// Incremented with each route change, so that callers can tell when data derived from routes is stale.
+    /// Grows with each route change, so that callers can detect stale caches.
     version: AtomicU64,
 }
 
@@ -89,7 +89,7 @@ impl RouteTable {
         let before = self.topics.insert(topic.into(), cached);
         let changed = before.as_ref().is_none_or(|before| before.route != route);
         if changed {
-            // Track lost masters only for a real route. A broker of a provisional route may never get the topic.
+            // A broker of a provisional route may never get the topic, so its master does not count as lost.
             if let Some(before) = before.filter(|before| !before.provisional) {
                 self.record_lost_masters(topic, &before.route, &route);
             }
@@ -121,7 +121,7 @@ impl RouteTable {
         expected.map(|(broker, _)| broker.clone()).collect()
     }
 
-    /// Whether an error may make the client fetch the topic's route again. Returns true at most once in `interval`.
+    /// Returns true at most once in `interval` for each topic.
     pub(crate) fn allow_error_refresh(&self, topic: &str, interval: Duration) -> bool {
         let mut last = self.last_error_refresh.entry(topic.into()).or_default();
         let due = last.is_none_or(|last| last.elapsed() >= interval);

@@ -23,7 +23,7 @@ pub(crate) struct Settings {
     pub(crate) offset_dir: PathBuf,
     /// Maximum size in bytes of a body after decompression.
     pub(crate) max_plain_body: usize,
-    /// The enabled Cargo features. By default those of this build; tests use fewer.
+    /// Tests use fewer features than this build has.
     pub(crate) features: Features,
 }
 

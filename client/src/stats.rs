@@ -1,5 +1,5 @@
-//! Producer and consumer stats for the application's metrics: the atomic counters, and their public snapshots, which
-//! the API calls *figures*.
+//! Producer and consumer stats for the application's metrics: the atomic counters, and their public snapshots, called
+//! *figures*.
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -30,8 +30,7 @@ pub struct ConsumerFigures {
     /// Messages that were pulled and are not consumed yet.
     pub in_flight: u64,
     /// The number of messages in this member's queues, counted from each queue's first unconsumed message to its end.
-    /// `None` if that is unknown: a broker did not answer, the member has not got all its queues yet, or it has
-    /// stopped.
+    /// `None` if a broker did not answer, the member has not got all its queues yet, or it has stopped.
     pub lag: Option<u64>,
     /// Messages that a handler has consumed, or that a `Receiver` has acknowledged.
     pub consumed: u64,
@@ -82,7 +81,7 @@ impl SendCounters {
     }
 }
 
-/// Wraps the future of a send, and counts its messages as in flight, and then as sent or failed.
+/// Counts the messages of a send as in flight, and then as sent or failed.
 pub(crate) struct TrackedSend<'s, F> {
     counters: &'s SendCounters,
     messages: u64,

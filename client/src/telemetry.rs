@@ -62,8 +62,8 @@ impl ConsumeHook for TraceContext {
     }
 }
 
-/// Creates a span for processing a message, as a child of the span in which it was sent. Use it with consumers that the
-/// application polls, where no hook runs.
+/// Creates a span for processing a message, as a child of the span in which the message was sent. Use it with consumers
+/// that the application polls, where no hook runs.
 pub fn span_of(message: &Delivery) -> Span {
     let span = new_span(message, &[]);
     span.record("messaging.message.id", message.id());
@@ -79,7 +79,7 @@ pub fn span_of(message: &Delivery) -> Span {
         number(name::TIMER_DELIVER_MS).or_else(|| number(name::TIMER_OUT_MS)),
     );
     if let Some(parent) = producer_span_context(message) {
-        // This fails only if OpenTelemetry does not record the span, so the error can be ignored.
+        // This fails only if OpenTelemetry does not record the span.
         let _ = span.set_parent(Context::new().with_remote_span_context(parent));
     }
     span

@@ -10,8 +10,8 @@ pub(crate) const FOREVER: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 /// The resolution of timers.
 const MIN_TIME: Duration = Duration::from_millis(1);
 
-/// Validates the duration of a setting, and caps it at `FOREVER`. Refuses less than 1 ms, with which every call would
-/// time out or a periodic task would spin.
+/// Caps a setting's duration at `FOREVER`. Refuses less than 1 ms, because every call would then time out or a periodic
+/// task would spin.
 pub(crate) fn checked(setting: &'static str, time: Duration) -> Result<Duration> {
     if time < MIN_TIME {
         return Err(Error::invalid(setting, "must be at least 1 ms"));

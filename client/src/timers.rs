@@ -16,14 +16,13 @@ use crate::producer::is_master_change;
 
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
-/// The time in whole milliseconds, as text. Rounds up, so that no message is delivered early.
+/// Rounds up, so that no message is delivered early.
 pub(crate) fn ms_text(time: Duration) -> String {
     time.as_nanos().div_ceil(1_000_000).to_string()
 }
 
 impl Core {
-    /// Fails unless the broker's configuration enables timers. A positive result is cached only for the current
-    /// connection, because another broker may take over the address.
+    /// A positive result is cached only for the current connection, because another broker may take over the address.
     pub(crate) async fn require_timer_support(&self, addr: &str, topic: &str) -> Result<()> {
         let connection = || {
             self.remoting
@@ -60,8 +59,8 @@ impl Core {
         Ok(())
     }
 
-    /// Cancels the timed message that `handle` names, and returns its id. Recalls are idempotent, so this retries
-    /// across a change of master until the timeout.
+    /// Returns the id of the cancelled message. Recalls are idempotent, so this retries across a change of master until
+    /// the timeout.
     pub(crate) async fn recall(
         &self,
         group: Option<&str>,

@@ -65,8 +65,7 @@ impl Record {
 }
 
 impl Tracer {
-    /// Starts to trace a group into `topic`, or into the default topic if `topic` is empty. Tracing ends when the
-    /// tracer is dropped.
+    /// An empty `topic` selects the default trace topic. Tracing ends when the tracer is dropped.
     pub(crate) fn start(
         core: &Arc<Core>,
         group: &str,

@@ -22,9 +22,9 @@ const UPLOAD_TIMEOUT: Duration = Duration::from_secs(5);
 const UPLOAD_AGAIN: &str = "upload again";
 
 impl Core {
-    /// Uploads the filter to all filter servers of its topic. Once one server has answered, this waits only briefly for
-    /// the others. Failures are logged, and the next heartbeat tries again. Returns an error if all filter servers of a
-    /// broker refuse the filter, because then no message of that broker could be pulled.
+    /// Uploads the filter to all filter servers of its topic. Once one server has answered, waits only briefly for the
+    /// others. Fails if all filter servers of a broker refuse the filter, because no message of that broker could then
+    /// be pulled. Other failures are only logged, and the next heartbeat tries again.
     pub(crate) async fn upload_to_all(&self, upload: &FilterUpload) -> Result<()> {
         let Some(route) = self.routes.get(&upload.topic) else {
             return Ok(());
@@ -58,7 +58,7 @@ impl Core {
             .map(drop)
     }
 
-    /// Starts one *round* for each filter server. A round uploads all current filters that its server needs.
+    /// Starts one *round* for each filter server, which uploads all the current filters that the server needs.
     ///
     /// A consumer may change its filter while a slow server is still busy with an earlier round, and the outdated
     /// filter must not overwrite the new one. So `self.uploads` runs one round at a time for each server, and a round

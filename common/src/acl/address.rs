@@ -1,5 +1,5 @@
-//! Parses and matches white lists of client IP addresses. All forms that the ACL file `plain_acl.yml` allows are
-//! supported (see `PlainPermissionManager` of RocketMQ 4.9.8).
+//! Parses and matches white lists, in all the forms that `plain_acl.yml` allows (`PlainPermissionManager` of RocketMQ
+//! 4.9.8).
 //!
 //! An entry is an address, a comma-separated list, `10.0.0.{1,2}`, or a pattern in which a *part* (an IPv4 octet or an
 //! IPv6 group) is `*` or a range such as `1-20`. Two things deliberately differ from 4.9.8:
@@ -50,7 +50,7 @@ impl AddressList {
             .collect()
     }
 
-    /// Parses one white-list entry, which may cover many addresses. An empty entry matches nothing.
+    /// Parses one entry, which may cover many addresses. An empty entry matches nothing.
     ///
     /// # Errors
     /// [`AddressError`] with the entry.
@@ -95,7 +95,7 @@ impl AddressList {
         }
     }
 
-    /// Adds the addresses of one entry, after expanding its braces or commas. Returns `None` if the entry is invalid.
+    /// Expands the entry's braces or commas. Returns `None` if the entry is invalid.
     fn expand_and_add(&mut self, entry: &str) -> Option<()> {
         if let Some(inside) = entry.strip_suffix('}') {
             let (head, parts) = inside.split_once('{')?;

@@ -17,7 +17,7 @@ use super::check::{RequestOrigin, ViaGateway};
 use crate::config::{Section, find_key, looks_secret};
 use crate::properties_file::PropertiesFile;
 
-/// Lines about refusals are rate-limited in windows of this length, since anybody can cause a refusal. Refusals over
+/// Lines about refusals are rate-limited in windows of this length, since anybody can cause a refusal. Refusals beyond
 /// the two limits below are only counted.
 const RATE_LIMIT_WINDOW: Duration = Duration::from_secs(10);
 const MAX_IDENTICAL_LINES: u64 = 10;
@@ -70,7 +70,6 @@ impl Drop for RefusalWindow {
     }
 }
 
-/// Writes the audit lines about refusals, within the rate limits.
 #[derive(Default)]
 pub(super) struct RefusalLog(Mutex<Option<RefusalWindow>>);
 
