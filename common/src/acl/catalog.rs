@@ -4,9 +4,8 @@
 //! To change users, a master reads them with `CatalogUsers::of`, modifies a copy, and turns the difference into catalog
 //! edits with `add_edits`.
 //!
-//! `Users::origin` records the catalog's version and a digest of the users as they were read. If the users later have
-//! another digest, an operator has edited `users.json`. The passwords of such an edit are kept: see
-//! `take_edited_passwords`.
+//! `Users::origin` records the catalog's version and a digest of the users as they were read. A different digest later
+//! means that an operator has edited `users.json`. `take_edited_passwords` keeps the passwords of such an edit.
 
 use std::collections::BTreeMap;
 
@@ -36,7 +35,7 @@ pub struct CatalogUsers {
 impl CatalogUsers {
     /// The revision of the last change of users. `None`: the catalog has never had a user.
     pub fn last_change(catalog: &Content) -> Option<i64> {
-        // A deleted user leaves no entry that could show the revision of its deletion. So each deletion updates the
+        // A deleted user leaves no entry that could show the revision of its deletion, so each deletion updates the
         // entry `UserDeletions`.
         let entries = catalog
             .of_kind(Kind::User)
@@ -62,8 +61,8 @@ impl CatalogUsers {
     }
 
     /// The Super users that a name server accepts, merged from the catalogs of all clusters. A user whose password
-    /// differs between catalogs is left out. The user named `except` is left out too: the name servers sign their
-    /// requests to each other with that account, so a catalog must not override it.
+    /// differs between catalogs is left out. So is the user named `except`, because the name servers sign their
+    /// requests to each other with that account, and a catalog must not override it.
     pub fn administrators(catalogs: &[Content], except: Option<&str>) -> Users {
         let mut all = Users::default();
         let mut ambiguous = Vec::new();
@@ -180,8 +179,8 @@ impl Users {
             .any(|name| !self.migrated.contains(name) && !other.contains(name))
     }
 
-    /// Copies passwords from `file` into `self`, if an operator has edited `file`. `self` holds the users of `catalog`,
-    /// and `file` those of the local `users.json`.
+    /// If an operator has edited `file`, copies its passwords into `self`. `self` holds the users of `catalog`, and
+    /// `file` those of the local `users.json`.
     ///
     /// Skips users that the catalog has changed since the file was written, because the file may hold their old
     /// password.
@@ -216,16 +215,16 @@ impl Users {
         catalog: &Content,
         edits: &mut Edits,
     ) -> Result<(), UserError> {
-        // A change that only revokes rights must not fail for lack of space. So it counts as urgent, and may use the
-        // space that the catalog and each user's entry hold in reserve.
+        // A change that only revokes rights must not fail for lack of space, so it counts as urgent. It may then use
+        // the reserve space of the catalog and of each user's entry.
         edits.is_urgent = self.grant_no_more_than(before);
         let limit = if edits.is_urgent {
             MAX_COMMAND_BYTES
         } else {
             MAX_ENTRY_BYTES_AFTER_GRANT
         };
-        // `last_change` sees a deletion only through this counter. There is just one, so its name in the catalog is
-        // empty.
+        // `last_change` sees a deletion only through this counter. The catalog has only one such counter, so its name
+        // is empty.
         let mut deletions: UserDeletions = catalog.get("").ok().flatten().unwrap_or_default();
         for name in before.by_name.keys().filter(|name| !self.contains(name)) {
             deletions.count += 1;

@@ -1,4 +1,4 @@
-//! Authenticates and authorizes requests: who is the sender, and does that account have the required rights?
+//! Authenticates and authorizes requests.
 //!
 //! `AccessControl` has three ways to check a request, which all end in its private method `evaluate`:
 //!
@@ -77,14 +77,13 @@ impl RequestOrigin {
     }
 }
 
-/// The identified sender of a request. It can be kept, so that its rights can be checked again after the rules have
-/// changed.
+/// The identified sender of a request. It can be kept to check its rights again after the rules have changed.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Caller {
     name: Arc<str>,
     pub(super) origin: RequestOrigin,
-    /// The fingerprint of the secret that signed the request. Later checks compare it with the account's current
-    /// fingerprint instead of verifying the signature again, so they notice a changed secret. `None` if the account is
+    /// The fingerprint of the secret that signed the request. Later checks do not verify the signature again, but
+    /// notice a changed secret by comparing this with the account's current fingerprint. `None` if the account is
     /// unknown or the signature is invalid.
     pub(super) secret_fingerprint: Option<Proof>,
 }
@@ -182,7 +181,7 @@ fn truncate_name(name: &str) -> String {
     name.chars().take(MAX_ECHOED_NAME_CHARS).collect()
 }
 
-/// The rule that decides about one right of an account.
+/// The rule that decides whether an account has a right.
 pub(super) enum DecidingRule<'a> {
     /// Allowed, because the account is an administrator.
     Admin,
@@ -416,7 +415,7 @@ impl AccessControl {
         self.check_via(request, None, needs)
     }
 
-    /// Checks a request that a proxy makes for an SDK client. White lists do not count, because the connection is the
+    /// Checks a request that a proxy makes for an SDK client. White lists do not apply, because the connection is the
     /// proxy's.
     ///
     /// # Errors
@@ -450,7 +449,7 @@ impl AccessControl {
         self.evaluate(rules, caller.origin, &caller.name, is_signed, rights)
     }
 
-    /// The core of every check: white lists first, then the signature, then each required right.
+    /// Checks the white lists first, then the signature, then each required right.
     fn evaluate<'a, 'n: 'a>(
         &'a self,
         rules: &'a Rules,
@@ -465,7 +464,7 @@ impl AccessControl {
             return Ok(Pass::GlobalWhiteList);
         }
         // The configuration may exempt the request from authentication or authorization. So a missing or disabled
-        // account is refused only when the check of the signature or of a right needs it (`account?`).
+        // account is refused only where a check needs the account (`account?`).
         let account = match rules.accounts.get(name) {
             Some(account) if is_direct && account.white_list.matches(origin.peer) => {
                 return Ok(Pass::AccountWhiteList);
@@ -510,15 +509,14 @@ impl AccessControl {
         Ok(Pass::Signed)
     }
 
-    /// Finds the rule that decides whether `account` has `right`. Policy entries are matched against `addresses`, the
-    /// possible addresses of the client.
+    /// `addresses` are the possible addresses of the client.
     pub(super) fn deciding_rule<'a>(
         &'a self,
         account: &'a Account,
         right: Right<'a>,
         addresses: &[IpAddr],
     ) -> DecidingRule<'a> {
-        // First the cases that need no policy. `account.plain` is `None` for a user.
+        // `account.plain` is `None` for a user.
         let actions = match (&account.plain, right.plain) {
             (None, _) | (Some(_), PlainRequirement::Admin) if account.admin => {
                 return DecidingRule::Admin;
@@ -554,10 +552,9 @@ impl AccessControl {
             DecidingRule::Policies(query, found)
         };
         let rule = rule_for(actions);
-        // A right may list several actions, of which any one suffices. But `rule_for` may find a Deny for just one of
-        // them, and refuse: a consumer who is denied only Pub could not query the topic's route. So a user gets further
-        // tries. A route query (Pub or Sub) tries each action alone, and an offset commit (Sub or Update) tries Sub
-        // alone.
+        // Any one of a right's actions suffices, but `rule_for` may refuse because of a Deny on just one of them. A
+        // consumer who is denied only Pub could then not query the topic's route. So for a user, a route query (Pub or
+        // Sub) is tried again with each action alone, and an offset commit (Sub or Update) with Sub alone.
         let is_route_or_commit =
             actions == AccessLevel::Use.actions() || actions == AccessLevel::Commit.actions();
         if rule.allows() || account.plain.is_some() || !is_route_or_commit {
@@ -582,7 +579,6 @@ impl AccessControl {
         }
     }
 
-    /// Whether the configuration lets the account `name` use this admin-only request code.
     fn is_admin_code_granted(&self, code: i32, name: &str) -> bool {
         self.grants
             .iter()

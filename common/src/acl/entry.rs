@@ -1,5 +1,4 @@
-//! One entry of a policy, and its wire form (`PolicyEntry` of RocketMQ 5.5). An entry may be limited to some client
-//! addresses.
+//! One entry of a policy, and its wire form (`PolicyEntry` of RocketMQ 5.5).
 
 use std::fmt;
 use std::net::IpAddr;
@@ -17,7 +16,7 @@ pub(super) enum ResourceKind {
     Topic,
     Group,
     Cluster,
-    /// Entries may name a namespace, but no request needs a right on one. RocketMQ behaves the same.
+    /// As in RocketMQ, entries may name a namespace, but no request needs a right on one.
     Namespace,
 }
 
@@ -45,7 +44,7 @@ pub(super) struct Entry {
     pub(super) decision: Decision,
 }
 
-/// Looks up `text` in `known`, ignoring case. `what` names the field in the error message.
+/// `what` names the field in the error message.
 pub(super) fn parse_keyword<T: Copy>(
     what: &str,
     text: &str,
@@ -153,7 +152,6 @@ impl fmt::Display for ResourcePattern {
 }
 
 impl Entry {
-    /// An entry that applies to every client address.
     pub(super) fn new(decision: Decision, actions: Actions, pattern: ResourcePattern) -> Self {
         Self {
             pattern,
@@ -208,8 +206,8 @@ impl Entry {
         info
     }
 
-    /// Whether this entry applies to a client. Behind an untrusted proxy, `addresses` has several candidates for the
-    /// client's real address. To fail closed, an Allow must cover all of them, while a Deny needs to cover only one.
+    /// Behind an untrusted proxy, `addresses` has several candidates for the client's real address. To fail closed, an
+    /// Allow must cover all of them, while a Deny needs to cover only one.
     pub(super) fn applies_to(&self, addresses: &[IpAddr]) -> bool {
         if self.networks.is_empty() {
             return true;

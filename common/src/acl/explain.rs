@@ -54,8 +54,8 @@ impl AccessControl {
         }
         let deciding_rule = self.deciding_rule(account, right, address.as_slice());
         let mut rule = describe(account, &deciding_rule);
-        // If the request names no source address, entries that are limited to certain networks cannot match. Tell the
-        // operator if such an entry covers the resource.
+        // Without a source address, entries that are limited to certain networks cannot match. Tell the operator if
+        // such an entry covers the resource.
         if let DecidingRule::Policies(query, _) = deciding_rule
             && address.is_none()
             && account.policies.entries().any(|entry| {

@@ -1,6 +1,5 @@
-//! Reads and edits one access control file, `plain_acl.yml` (`PlainPermissionManager` of RocketMQ 4.9.8): its accounts
-//! and its white list of client addresses. Edits preserve unknown fields but lose comments, because the YAML writer
-//! drops them; the old content is kept as `.bak`.
+//! Reads and edits one ACL file (`PlainPermissionManager` of RocketMQ 4.9.8). Edits preserve unknown fields but lose
+//! comments, because the YAML writer drops them. The old content is kept as `.bak`.
 
 use std::fmt;
 
@@ -56,8 +55,8 @@ pub(super) struct RawAccount {
 }
 
 impl RawAccount {
-    /// Whether the account is an administrator. RocketMQ reads YAML 1.1, in which `yes` and `on` mean true, so the same
-    /// words are accepted here. Returns `None` for any other word.
+    /// RocketMQ reads YAML 1.1, in which words such as `yes` and `on` are booleans, so they are accepted here too.
+    /// Returns `None` for an unknown word.
     pub(super) fn is_admin(&self) -> Option<bool> {
         let word = self.admin.as_deref().unwrap_or_default();
         match word.to_ascii_lowercase().as_str() {

@@ -1,5 +1,5 @@
-//! The set of YAML files with ACL accounts: `plain_acl.yml`, and an optional folder with more. Finds and reads the
-//! files, polls them for changes, and writes the changes that admin requests ask for.
+//! The set of ACL files: `plain_acl.yml`, and an optional folder with more. Reads the files, polls them for changes,
+//! and edits them for admin requests.
 
 use std::collections::HashMap;
 use std::fs;
@@ -67,8 +67,7 @@ pub(super) struct AccountFiles {
     default_file: PathBuf,
     folder: Option<PathBuf>,
     loaded: Vec<LoadedFile>,
-    /// The files whose error has been logged, each with its `FileStamp` at that time, so that an error is logged only
-    /// once.
+    /// Each file's stamp at the time of its last logged error, so that an error is logged only once.
     logged_errors: HashMap<PathBuf, Option<FileStamp>>,
     last_error: Option<String>,
     clock: Clock,
@@ -106,7 +105,7 @@ impl FileStamp {
     }
 
     /// The stamp of a file into which this server has just written `content`. Returns `None` if somebody else has
-    /// changed the file while the write was being synced. The next poll then reads that change.
+    /// changed the file meanwhile, so that the next poll reads that change.
     pub(super) fn of_written(path: &Path, content: &[u8]) -> Option<Self> {
         let stamp = Self::of(path).ok()?;
         (fs::read(path).ok()? == content).then_some(stamp)
@@ -125,7 +124,7 @@ impl AccountFiles {
         Ok(())
     }
 
-    /// Reads all files; a missing default file counts as empty.
+    /// A missing default file counts as empty.
     pub(super) fn open(
         default_file: PathBuf,
         folder: Option<PathBuf>,
@@ -240,8 +239,7 @@ impl AccountFiles {
         self.last_error.as_deref()
     }
 
-    /// Validates `update` and applies it to the first file that has the account. A new account goes to the default
-    /// file.
+    /// Applies `update` to the first file that has the account. A new account goes to the default file.
     pub(super) fn update_account(&mut self, update: &AccountUpdate) -> Result<Rules, AclFileError> {
         let refused = AclFileError::Refused;
         check_length("accessKey", &update.access_key).map_err(refused)?;
@@ -327,7 +325,7 @@ impl AccountFiles {
             .collect()
     }
 
-    /// Edits the file at `index` in `loaded`, and returns the new rules. Writes nothing if the result would be invalid.
+    /// `index` is a position in `loaded`. Writes nothing if the result would be invalid.
     fn edit_file(
         &mut self,
         index: Option<usize>,
@@ -395,7 +393,7 @@ impl AccountFiles {
         })
     }
 
-    /// Reads a changed file, and refuses it if it is invalid or still being written.
+    /// Also refuses a file that is still being written.
     fn read_and_validate(
         &self,
         path: &Path,
@@ -425,7 +423,6 @@ impl AccountFiles {
         Rules::compile(files, |warning| tracing::warn!("access control: {warning}"))
     }
 
-    /// Logs the error, unless one has already been logged for this stamp of the file.
     fn record_error(&mut self, path: &Path, stamp: Option<FileStamp>, error: String) {
         if self.logged_errors.get(path) != Some(&stamp) {
             tracing::error!("access control: the rules of before stay in force: {error}");

@@ -53,10 +53,10 @@ pub fn create_initial_users(
     let mut users = Users::clone(&before);
     let inner_name = configured.inner.as_ref().map(|inner| &inner.username);
     if let Some(initial) = &configured.initial {
-        // `migrated` alone does not show whether an operator has deleted the first administrator, because earlier
-        // releases did not record the name. So that user is not created if an enabled Super user exists besides the
-        // broker's own. The exception is a configuration that gives both the same name, since the broker needs its
-        // user.
+        // Earlier releases did not record the first administrator in `migrated`, so a missing name does not rule out
+        // that an operator has deleted that user. It is therefore not created if an enabled Super user exists besides
+        // the broker's own. If the configuration gives both the same name, this rule does not apply, because the broker
+        // needs its user.
         let has_other_admin = users
             .by_name
             .iter()

@@ -127,7 +127,7 @@ pub(super) fn is_internal_topic(topic: &str) -> bool {
     name::is_send_forbidden(topic) && topic != name::SELF_TEST_TOPIC
 }
 
-/// Whether `topic` is a group's retry or dead-letter topic. Its messages originally belong to other topics.
+/// Whether `topic` is a group's retry or dead-letter topic, whose messages come from other topics.
 #[must_use]
 pub fn is_retry_or_dlq_topic(topic: &str) -> bool {
     topic.starts_with(name::RETRY_PREFIX) || topic.starts_with(name::DLQ_PREFIX)
