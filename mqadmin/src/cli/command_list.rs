@@ -18,7 +18,7 @@ use crate::commands::rocketmq::{
 use crate::console;
 use crate::syntax::command::{CommandSpec, Run};
 
-/// The `completion` command. It is declared here because it needs the list of all commands.
+/// Declared here because it needs the list of all commands.
 const COMPLETION: CommandSpec = CommandSpec {
     name: "completion",
     about: "Print a script that completes commands and options in a shell",
@@ -176,7 +176,7 @@ const NOUN_VERB_EQUIVALENTS: &[(&str, &str)] = &[
 
 /// The noun and the verb that do the job of a flat command.
 pub(crate) fn verb_for(flat: &str) -> Option<String> {
-    // Look for a verb that is another name of the flat command. If several nouns have one, the last noun wins.
+    // If several nouns have an alias of the flat command, the last noun wins.
     let alias = NOUNS.iter().rev().find_map(|noun| {
         let (verb, _) = verbs(noun).find(|(_, spec)| spec.name == flat && !noun.owns(spec))?;
         Some(format!("{} {verb}", noun.name))
@@ -212,7 +212,6 @@ const ALIASES: &[(&str, &str)] = &[
     ("brokers", "clusterList"),
 ];
 
-/// Finds a command by its name or alias, ignoring case.
 pub(crate) fn find(name: &str) -> Option<&'static CommandSpec> {
     let name = ALIASES
         .iter()
@@ -225,8 +224,7 @@ pub(crate) fn similar_flat_command(name: &str) -> Option<&'static str> {
     let aliases = ALIASES.iter().map(|(alias, _)| *alias);
     let known = || all().map(|spec| spec.name);
     let near = most_similar(name, known().chain(aliases)).and_then(find);
-    // Without a close match, suggest the shortest command that contains the typed name. A name of one or two letters
-    // gets no such suggestion.
+    // Without a close match, suggest the shortest command that contains the typed name.
     let contains_name = |known: &&str| known.to_lowercase().contains(&name.to_lowercase());
     let shortest_containing = || {
         known()
@@ -238,8 +236,7 @@ pub(crate) fn similar_flat_command(name: &str) -> Option<&'static str> {
 }
 
 /// Splits a command line into its flat command and the remaining words. The name may be typed as two words in either
-/// order: `cluster list` and `list cluster` both find `clusterList`. `dispatch::resolve` chooses between this reading
-/// and that as a noun with a verb.
+/// order: `cluster list` and `list cluster` both find `clusterList`.
 pub(crate) fn split_command(words: &[String]) -> Option<(&'static CommandSpec, &[String])> {
     let (first, rest) = words.split_first()?;
     let two_word_match = rest.split_first().and_then(|(second, rest)| {

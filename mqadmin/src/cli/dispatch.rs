@@ -14,7 +14,7 @@ use crate::syntax::command::{CommandSpec, Mode, is_command_specific};
 use crate::syntax::parse::parse;
 use crate::syntax::rocketmq_spellings::normalise;
 
-/// Groups of words that all select the same verb. They include the words that other tools use.
+/// Groups of words that select the same verb, including the words that other tools use.
 pub(crate) const SYNONYMS: &[&[&str]] = &[
     &["list", "ls"],
     &[
@@ -48,11 +48,11 @@ pub(crate) struct Invocation<'w> {
 }
 
 impl Invocation<'_> {
-    /// The command's clap parser. Its help normally hides the options that all commands share.
+    /// The parser's help normally hides the options that all commands share.
     pub(crate) fn parser(&self) -> Command {
         let parser = self.spec.to_clap_as(&self.name);
-        // The shared options stay visible in two cases. Scripts written for RocketMQ read the help of flat commands,
-        // and expect them there. And `context add` (`SavesCredentials`) exists to save these options.
+        // The shared options stay visible in two cases. Scripts written for RocketMQ expect them in the help of flat
+        // commands, and `context add` (`SavesCredentials`) exists to save them.
         let is_for_script = !self.name.contains(' ') && !std::io::stdout().is_terminal();
         if is_for_script || self.spec.run.mode() == Mode::SavesCredentials {
             return parser;
@@ -71,7 +71,7 @@ impl Invocation<'_> {
             ))
     }
 
-    /// Whether `first_word`, the first word of the line, is the command's RocketMQ name, such as `topicList`.
+    /// Whether `first_word` is the command's RocketMQ name, such as `topicList`.
     pub(crate) fn is_rocketmq_style(&self, first_word: &str) -> bool {
         let name = self.spec.name;
         name.eq_ignore_ascii_case(first_word)
@@ -117,18 +117,17 @@ pub(crate) fn resolve(line: &[String]) -> Option<Invocation<'_>> {
         let is_wrong_verb = Noun::named(first).is_some() && !second.starts_with('-');
         return flat.filter(|flat| !is_wrong_verb || flat.words == words);
     };
-    // There is nothing to decide if there is no flat reading, or if both readings are the same.
     let Some(flat) = flat.filter(|flat| flat.spec.name != verb.spec.name || flat.words != words)
     else {
         return Some(verb);
     };
-    // If both readings are possible and the flat command accepts the line, it wins, so that old scripts still work.
+    // The flat command wins if it accepts the line, so that old scripts still work.
     if flat.check_syntax().is_ok() {
         return Some(flat);
     }
-    // If the verb rejects the line too, the choice only decides whose error the user sees. A positional argument, as in
-    // `topic create Orders`, points to the verb. So does the verb's exact spelling, unless the verb lacks an option
-    // that was typed.
+    // The verb wins if it accepts the line. Otherwise the choice only decides whose error the user sees. A positional
+    // argument, as in `topic create Orders`, suggests that the verb was meant. So does the verb's exact spelling,
+    // unless the verb lacks an option that was typed.
     let is_exact = verb
         .spec
         .name

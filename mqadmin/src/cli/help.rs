@@ -25,8 +25,8 @@ enum Suggestion {
     Command(&'static str),
 }
 
-/// Each suggestion, with the typed words that trigger it. Unlike those in `SYNONYMS`, these words are too ambiguous to
-/// run a command.
+/// Each suggestion, with the typed words that trigger it. Unlike `SYNONYMS`, these words are too ambiguous to run a
+/// command.
 const RELATED: &[(Suggestion, &[&str])] = &[
     (
         Suggestion::Verb("list"),
@@ -169,7 +169,6 @@ pub(crate) fn flat_commands() -> String {
     text + "\nSee 'mqadmin help <command>' for more information on a specific command.\n"
 }
 
-/// The error lines for an unknown command, with a suggestion if there is one.
 pub(crate) fn unknown_command_lines(words: &[String]) -> Vec<String> {
     let name = words.first().map_or("", String::as_str);
     let did_you_mean = |suggestion: Option<String>| {

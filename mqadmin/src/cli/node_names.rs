@@ -8,7 +8,6 @@ use crate::queries::cluster::ClusterState;
 /// The clap id of the argument that names a broker. It is the same in all commands.
 pub(super) const BROKER_ARGUMENT: &str = "broker";
 
-/// If `name` is the name of a node, returns the address of that node's broker.
 pub(super) async fn broker_of_named_node(
     cx: &Context,
     clusters: &ClusterInfo,
@@ -24,7 +23,7 @@ pub(super) async fn broker_of_named_node(
     if !may_be_node {
         return None;
     }
-    // Use a fresh context, so that a set that this search cannot reach is not reported as the command's failure.
+    // Use a fresh context, so that the command does not report the sets that only this search has failed to reach.
     let state = ClusterState::read(&cx.fresh(), None).await.ok()?;
     // Only brokers that run in `minimq node` have a `peer`.
     let mut nodes = state.nodes().filter(|node| node.peer.is_some());

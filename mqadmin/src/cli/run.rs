@@ -29,7 +29,7 @@ use crate::syntax::rocketmq_spellings::normalise;
 /// Exit status if a command has done only part of its work, for example because a set was unreached.
 const EXIT_INCOMPLETE: u8 = 4;
 
-/// Runs `mqadmin` with these arguments. Returns the exit status.
+/// Runs `mqadmin`, and returns the exit status.
 pub fn run(arguments: impl IntoIterator<Item = String>) -> ExitCode {
     let arguments: Vec<String> = arguments.into_iter().skip(1).collect();
     ExitCode::from(main(&arguments))
@@ -75,8 +75,7 @@ fn words_in_leading_options(words: &[&str]) -> usize {
     }
 }
 
-/// Runs the command that `line` names, and returns the exit status. `leading` has the options that came before the
-/// command.
+/// `leading` has the options that came before the command. Returns the exit status.
 fn run_command(line: &[String], leading: &[String]) -> u8 {
     match resolve(line) {
         Some(call) => {
@@ -122,16 +121,16 @@ fn help_for(words: &[String]) -> u8 {
     }
 }
 
-/// Parses the options, asks for confirmation if needed, runs the command and prints its report. A command that was
-/// typed by its RocketMQ name keeps RocketMQ's wording and gets no dry run (`precheck`) before the confirmation.
+/// A command that was typed by its RocketMQ name keeps RocketMQ's wording, and gets no `precheck` before the
+/// confirmation.
 fn confirm_and_run(call: &Invocation<'_>, leading: &[String], is_rocketmq_style: bool) -> Outcome {
     let (spec, parser) = (call.spec, call.parser());
     let line = normalise(&parser, &[leading, call.words].concat());
     let matches = parse(parser, &line).map_err(|failure| help::with_tip(&call.name, failure))?;
     let common = common_args(spec, &matches)?;
     let form = common.output_format();
-    // Choose plain mode. `mqadmin console` never uses it, because its web pages must not depend on whether it was
-    // started from a terminal.
+    // `mqadmin console` never uses plain mode, because its web pages must not depend on whether it was started from a
+    // terminal.
     let is_for_person =
         form == OutputFormat::Text && std::io::stdout().is_terminal() && spec.name != "console";
     dialect::set_plain(is_for_person && !is_rocketmq_style);
@@ -201,15 +200,14 @@ fn report_outcome(name: &str, outcome: Outcome) -> u8 {
             }
         }
         Err(Failure::Syntax(error)) => {
-            // If the message cannot be printed, nothing else can be done.
             let _ = error.print();
-            // clap also returns `--help` as an error. That goes to standard output, and exits with 0.
+            // clap also returns `--help` as an error. The help goes to standard output, and its exit status is 0.
             u8::from(error.use_stderr())
         }
         Err(failure @ Failure::ReaderGone) => failure.exit_status(),
         Err(failure) => {
-            // A failure may have several lines. Indenting them keeps a line break in a user-supplied name from forging
-            // a line of output.
+            // Indent all lines but the first, so that a line break in a user-supplied name cannot forge a line of
+            // output.
             let described = failure.describe();
             let mut lines = described.lines();
             warn(&format!(
@@ -247,7 +245,8 @@ fn execute(
         let mut matches = matches.clone();
         if matches!(call.spec.run.mode(), Mode::Online | Mode::Endless(_)) {
             let clusters = cx.discover().await;
-            // If the broker was given by its node's name, parse the line again with its address in that place.
+            // If the broker was given by its node's name, parse the line again with the broker's address in place of
+            // the name.
             if let Some(clusters) = &clusters
                 && let Ok(Some(typed)) = matches.try_get_one::<String>(BROKER_ARGUMENT)
                 && let Some(addr) = broker_of_named_node(&cx, clusters, typed).await
@@ -270,7 +269,7 @@ fn execute(
             // unreached. If that lookup fails too, the command's own error is enough.
             let _ = cx.record_all_unreached_sets(Needs::AnyMember).await;
         }
-        // Print the unreached sets here: a command that has failed has no report to list them.
+        // Print the unreached sets here, because a command that has failed has no report to list them.
         let unreached = cx.reach.take_unreached();
         for set in &unreached {
             warn(&format!("mqadmin {name}: {set}"));

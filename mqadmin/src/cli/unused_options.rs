@@ -22,7 +22,8 @@ pub(crate) fn ineffective_option_warnings(
     if mode == Mode::Online {
         return Vec::new();
     }
-    // The remaining modes contact no server. A command that saves credentials still uses the account and TLS options.
+    // The remaining modes contact no server, but a command that saves credentials still uses the account and TLS
+    // options.
     let mut options = vec![
         ("--timeout", common.timeout.is_some()),
         ("--parallel", common.parallel.is_some()),

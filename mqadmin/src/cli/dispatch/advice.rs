@@ -1,5 +1,5 @@
 //! Tests the `mqadmin` commands that error messages and documentation recommend. Each must exist, and must use the
-//! noun-verb form (`topic list`) rather than the flat RocketMQ name (`topicList`) where both exist.
+//! noun-verb form where there is one.
 
 use std::path::{Path, PathBuf};
 
@@ -175,7 +175,7 @@ fn errors_advise_no_flat_command_that_has_a_verb() {
 
 #[test]
 fn guides_teach_no_flat_command_that_has_a_verb() {
-    // Migration and upgrade guides may use flat names, since their readers know those.
+    // Migration and upgrade guides may use flat names, which their readers already know.
     let is_about_old_tools = |path: &PathBuf| {
         let name = path.file_name().unwrap().to_string_lossy();
         name.contains("migrat") || name.contains("upgrad")

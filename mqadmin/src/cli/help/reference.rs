@@ -20,7 +20,6 @@ those of RocketMQ's
 tool, with the same options. `mqadmin help COMMAND` prints the same facts in a terminal.
 ";
 
-/// Keeps Markdown from reading a help text as markup.
 fn escape_markdown(text: &str) -> String {
     let mut is_code = false;
     let mut out = String::new();
@@ -140,7 +139,7 @@ fn page() -> String {
          | family | commands |\n\
          |---|---|\n",
     );
-    // A flat command that is merely another name of a verb links to that verb, and gets no section of its own.
+    // A flat command that is documented as a verb links to that verb, and gets no section of its own.
     let aliased_verb = |spec: &CommandSpec| {
         verb_for(spec.name).filter(|_| documented_as_verbs.contains(&spec.name))
     };

@@ -24,7 +24,7 @@ pub(super) enum Destination<'a> {
 
 pub(super) enum WriteOutcome {
     Written,
-    /// The record could not be decoded, for this reason.
+    /// The record could not be decoded.
     Skipped(String),
 }
 

@@ -19,7 +19,6 @@ use crate::failure::Failure;
 use crate::output::report::{Report, warn};
 use crate::output::text;
 
-/// Identifies a broker set. Each set has its own folder in the archive.
 pub(super) struct BrokerSet {
     pub(super) cluster: String,
     pub(super) broker: String,
@@ -48,7 +47,7 @@ pub(super) struct Archive<'a> {
 }
 
 impl<'a> Archive<'a> {
-    /// Lists the archive's segments, the objects that hold messages. Fails if there are none.
+    /// Lists the archive's segments, and fails if there are none.
     pub(super) async fn open(location: &str, topic: Option<&'a str>) -> Result<Self, Failure> {
         let storage =
             Storage::open_for(location, Purpose::Export).map_err(Failure::from_storage_error)?;
@@ -108,8 +107,8 @@ impl<'a> Archive<'a> {
         visitor.bar.set_length(self.total_bytes);
         let scanned = scan::scan(&self.storage, self.topic, &mut visitor).await;
         visitor.bar.finish_and_clear();
-        // Recover the `Failure` that `ScanVisitor::message` has wrapped in an `io::Error`. Other errors are the
-        // storage's.
+        // Recover the `Failure` that `ScanVisitor::message` has wrapped in an `io::Error`. Other errors come from the
+        // storage.
         scanned.map_err(|error| error.downcast().unwrap_or_else(Failure::from_storage_error))
     }
 

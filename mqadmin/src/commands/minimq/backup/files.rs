@@ -12,8 +12,8 @@ use super::folder::{self, Lock};
 use super::{manifest, users};
 use crate::failure::Failure;
 
-/// The accepted lengths of a file whose exact length is unknown, such as the manifest itself. 256 MiB is enough for a
-/// manifest that lists 20 TiB of commit log.
+/// The accepted lengths of a file whose exact length is unknown, such as the manifest. 256 MiB is enough for a manifest
+/// that lists 20 TiB of commit log.
 pub(super) const METADATA_LENGTH_RANGE: RangeInclusive<u64> = 0..=256 << 20;
 
 const EXPECTED_ENTRIES: [&str; 6] = [
@@ -69,7 +69,7 @@ impl BackupStorage {
     }
 
     async fn has_manifest(&self) -> Result<bool, Failure> {
-        // Only the file's existence matters. Accept only the length 0, so that its content is not read.
+        // Accept only the length 0, so that the file's content is not read.
         match self.storage.find(manifest::FILE_NAME, 0..=0).await {
             Ok(found) => Ok(!matches!(found, ObjectLookup::Missing)),
             // The S3 account may have access to only one of the two paths that `open` tries.
@@ -188,7 +188,7 @@ impl BackupStorage {
             .collect())
     }
 
-    /// Writes a file, and returns when it is durable.
+    /// Returns when the file is durable.
     pub(super) async fn put(&self, name: &str, bytes: Bytes) -> Result<(), Failure> {
         self.storage
             .put(name, bytes)

@@ -1,4 +1,4 @@
-//! Guards the local folder of a backup or a restore against concurrent runs, unrelated files and a file system shared
+//! Guards the local folder of a backup or a restore against concurrent runs, unrelated files, and sharing a file system
 //! with the data to be backed up.
 
 use std::fs::{File, TryLockError};

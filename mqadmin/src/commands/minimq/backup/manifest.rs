@@ -69,7 +69,7 @@ pub(super) struct Run {
 }
 
 impl Run {
-    /// The name of the file with this run's queue list. Runs with the same list share the file.
+    /// Runs with the same queue list share its file.
     pub(super) fn queue_list_name(&self) -> String {
         format!("queues/{:020}-{}", self.log_start, self.queue_list_checksum)
     }
