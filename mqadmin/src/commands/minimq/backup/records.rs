@@ -7,7 +7,7 @@ use minimq_protocol::message::PHYSICAL_OFFSET_AT;
 use minimq_store::internal::intact_len;
 use serde_json::{Value, json};
 
-/// Length of a record's header up to and including the field with its own commit log offset.
+/// The length of a record's header, up to the end of the field that holds the record's log offset.
 const OFFSET_FIELD_END: usize = PHYSICAL_OFFSET_AT + size_of::<i64>();
 
 /// Where the first unchecked byte lies in relation to the records.
@@ -50,7 +50,7 @@ impl RecordChecker {
         &self.damaged_ranges
     }
 
-    /// Takes the next bytes, which lie in one file of the log.
+    /// `bytes` must lie within one file of the log.
     pub(super) fn push(&mut self, bytes: &[u8]) {
         let mut buffered = std::mem::take(&mut self.buffered);
         buffered.extend_from_slice(bytes);

@@ -1,7 +1,7 @@
 //! `mqadmin restore`: builds a broker's store from a backup, optionally as of an earlier time (`--until`).
 //!
-//! The restored log starts where the broker's log started in the run `base`, and ends at or before its end in the run
-//! `last`. The two runs differ only with `--until` (see `runs_for`).
+//! The restored log starts at the `log_start` of the run `base`, and ends at or before the `log_end` of the run `last`.
+//! The two runs differ only with `--until` (see `runs_for`).
 
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -52,9 +52,9 @@ fn runs_for(runs: &[Run], until: Option<i64>) -> (Run, Run) {
     else {
         return (runs[runs.len() - 1], runs[runs.len() - 1]);
     };
-    // `last` is the first run after `until`, which has copied the end of the wanted log. By then, the broker may have
-    // deleted old messages that it still had at `until`. So `base` is the previous run, unless the backup lacks a range
-    // of the log between the two.
+    // `last` is the first run after `until`, because that run has copied the end of the wanted log. But by then the
+    // broker may have deleted old messages that it still had at `until`. So `base` is the previous run, unless the
+    // backup lacks a range of the log between the two.
     let before = runs[..first_later]
         .last()
         .filter(|before| before.log_end >= runs[first_later].log_start);
@@ -197,7 +197,7 @@ async fn describe_users(
     let remedy = match users::saved_time(storage, manifest, None).await {
         Ok(Some(_)) => "The backup has them: restore it with --users",
         Ok(None) => "The backup has none: if the broker had any, create them again",
-        // Listing files needs a permission that the rest of a restore does not need, so a failure here is no error.
+        // Ignore the error, because listing files needs a permission that the rest of a restore does not need.
         Err(_) => "If the backup has them, restore it with --users",
     };
     format!("This restore leaves out users and their policies. {remedy}.")
@@ -289,8 +289,8 @@ async fn queue_lists(
     ])
 }
 
-/// Finds where the restored log ends: at the first record that was stored after `until`. Fails if the log before that
-/// record has no snapshot, from which the broker could load its topics and groups.
+/// Finds where the restored log ends: at the first record that was stored after `until`. Fails if the log has no
+/// snapshot before that record, because the broker could then not load its topics and groups.
 fn end_offset_at(
     root: &Path,
     store: &Restoring,

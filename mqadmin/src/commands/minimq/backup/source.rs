@@ -15,7 +15,7 @@ use crate::failure::Failure;
 /// The most bytes that are read at once. More would not make a copy faster.
 const PART_BYTES: i64 = LONGEST_LOG_READ / 2;
 
-/// Where the first part of `range` ends. A part has at most `PART_BYTES`, and lies within one log file.
+/// A part has at most `PART_BYTES`, and lies within one log file.
 pub(super) fn end_of_first_part(range: Range<i64>, file_size: i64) -> i64 {
     let file_end = range.start - range.start % file_size + file_size;
     (range.start + PART_BYTES).min(file_end).min(range.end)
@@ -66,9 +66,9 @@ impl<'a> Source<'a> {
         Ok(bytes)
     }
 
-    /// If the broker may still repair one of the damaged ranges, this asks it to do so, and fails the run. Parts are
-    /// never copied twice, so the backup would otherwise keep the damaged bytes forever. Ranges that the broker itself
-    /// lists as damaged are beyond repair, and are copied as they are.
+    /// If the broker may still repair one of the damaged ranges, asks it to do so and fails the run. Parts are never
+    /// copied twice, so the backup would otherwise keep the damaged bytes forever. Ranges that the broker itself lists
+    /// as damaged are beyond repair, and are copied as they are.
     pub(super) async fn fail_if_repairable(
         &self,
         damaged_ranges: &[Range<i64>],

@@ -1,6 +1,6 @@
 //! `mqadmin backup`: copies the ranges of a broker's commit log that the backup still lacks.
 //!
-//! A *gap* is a range of the broker's log that the manifest lacks. A run fills the gaps, and now and then lists the
+//! A *gap* is a range of the broker's log that the manifest lacks. A run fills the gaps, and periodically lists the
 //! finished parts in a *progress file*, from which the next run can resume.
 //!
 //! A run never overwrites a stored part, and takes effect only when it replaces the manifest that it started from. So
@@ -67,8 +67,8 @@ impl Copier<'_> {
         Manifest::empty(self.log_info.broker_name, self.log_info.file_size)
     }
 
-    /// Checks that the parts in `manifest` come from the broker's current log, so that new parts can continue them. If
-    /// they do not, returns the reason.
+    /// Returns the reason if the parts in `manifest` do not come from the broker's current log. New parts could then
+    /// not continue them.
     async fn find_mismatch(&self, manifest: &Manifest) -> Result<Option<String>, Failure> {
         let log_info = &self.log_info;
         if manifest.broker != log_info.broker_name {
@@ -89,9 +89,9 @@ impl Copier<'_> {
                 last.to, log_info.end
             )));
         }
-        // Two logs that differ at some offset never match after it. So it is enough to compare the end of each unbroken
-        // series of parts with the broker's log. Compare two parts, since the last may be very short, or only the
-        // padding at the end of a log file.
+        // Two logs that have diverged never match again, so it is enough to compare the end of each contiguous series
+        // of parts with the broker's log. Compare two parts, because the last may be very short, or only the padding at
+        // the end of a log file.
         let parts = manifest.parts_in(self.log_range());
         let stretches = parts.chunk_by(|previous, next| previous.to == next.from);
         for part in stretches.flat_map(|stretch| stretch.iter().rev().take(2)) {
@@ -175,8 +175,7 @@ impl Copier<'_> {
         ranges
     }
 
-    /// Copies a range of the log, normally as one part. If a file with other content already has that part's name, the
-    /// range is split into shorter parts.
+    /// Copies a range of the log, normally as one part.
     async fn copy(&self, range: Range<i64>) -> Result<Copied, Failure> {
         let bytes = self.source.read_log(range.clone()).await?;
         let mut rest = bytes.clone();
@@ -190,7 +189,7 @@ impl Copier<'_> {
             let is_stored = if was_there {
                 self.storage.has_content(&name, &bytes).await?
             } else {
-                // `None`: write only if the file does not exist.
+                // Write only if the file does not exist.
                 self.storage.put_if(&name, bytes, None).await?
             };
             if is_stored {
@@ -200,8 +199,8 @@ impl Copier<'_> {
                 length = rest.len();
             } else if length > 1 {
                 // A file with this name but other content exists. It must not be overwritten, because a concurrent run
-                // for a different log may be about to put it in its manifest. Try a shorter part, which has a different
-                // file name.
+                // for a different log may be about to list the file in its manifest. Try a shorter part, which has a
+                // different file name.
                 length /= 2;
             } else {
                 return Err(self
@@ -216,7 +215,7 @@ impl Copier<'_> {
         })
     }
 
-    /// Copies `ranges` gap by gap, and returns the number of newly stored bytes.
+    /// Returns the number of newly stored bytes.
     async fn copy_all(
         &self,
         ranges: &[Range<i64>],
@@ -247,8 +246,8 @@ impl Copier<'_> {
         copied
     }
 
-    /// Copies the ranges of one gap, and returns the number of newly stored bytes. A part is added to `progress` only
-    /// when all records that begin in it are checked.
+    /// Returns the number of newly stored bytes. A part is added to `progress` only when all records that begin in it
+    /// are checked.
     async fn copy_gap(
         &self,
         ranges: &[Range<i64>],

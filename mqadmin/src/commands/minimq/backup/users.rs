@@ -22,7 +22,7 @@ pub(super) const STORE_FOLDER: &str = "config";
 
 /// The content of a broker's `users.json`.
 pub(super) struct Users {
-    /// The time of the backup run that fetched them.
+    /// The time of the backup run that fetched the users.
     pub(super) time: i64,
     json: Bytes,
 }

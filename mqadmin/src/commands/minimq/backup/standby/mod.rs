@@ -1,8 +1,9 @@
-//! A *standby* is a folder at a second site with a growing *copy* of one set's log. That set, at the first site, is the
-//! *source*. The folder has the form of an unfinished restore, so no broker can open it.
+//! A *standby* is a folder at a second site with a growing *copy* of the log of one set, the *source*. The folder has
+//! the form of an unfinished restore, so no broker can open it.
 //!
 //! In a *round*, once a second, `follow` appends what is new in the source's log. `promote` fences the source, and
-//! finishes the restore. `drill` rehearses that: it builds a separate store, and changes neither standby nor source.
+//! finishes the restore. `drill` rehearses a promotion: it builds a separate store, and changes neither the standby nor
+//! the source.
 
 mod round;
 mod state;
@@ -99,9 +100,9 @@ pub(crate) async fn follow(cx: &Context, args: &FollowArgs) -> Outcome {
         let next_round = Instant::now() + ROUND_INTERVAL;
         let round = async {
             let range = follower.round(&cx).await?;
-            // Once `has_standby` is set in the catalog, the master reports a problem if the copy lags. Each request
-            // tells the master what the previous round has copied. So wait for the second round, to avoid a false
-            // alarm.
+            // Once `has_standby` is set in the catalog, the master reports a problem if the copy lags. The master
+            // learns what a round has copied only from the next round's request. So set the flag in the second round,
+            // to avoid a false alarm.
             if std::mem::replace(&mut has_done_round, true) && !range.has_standby {
                 set_has_standby(&cx, &range.cluster, &range.set, true).await?;
             }

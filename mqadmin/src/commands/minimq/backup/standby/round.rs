@@ -1,4 +1,4 @@
-//! One *round* of a standby: asks the master for the range of its log, copies and checks what is new, syncs it, and
+//! One round of a standby: asks the master for the range of its log, copies and checks what is new, syncs it, and
 //! deletes the files that the master has deleted.
 
 use std::ops::Range;
@@ -78,7 +78,6 @@ impl<'f> Follower<'f> {
         })
     }
 
-    /// Brings the copy up to date, and returns the source's log range.
     pub(super) async fn round(&mut self, cx: &Context) -> Result<LogRange, RoundFailure> {
         let open = match self.open.take() {
             Some(open) => Some(open),
@@ -123,8 +122,8 @@ impl<'f> Follower<'f> {
             users.write_to_store(&self.folder.root)?;
         }
         self.copy(&source, &mut open, range.end).await?;
-        // Give up the log files that the source has deleted, but only after copying. Before deleting them, the source
-        // has appended a snapshot and their pending timers to its log, and the copy needs those records.
+        // Give up the log files that the source has deleted, but only after copying. Before the source deletes files,
+        // it appends a snapshot and their pending timers to its log, and the copy needs those records.
         if range.first > open.state.first {
             (open.state.first, open.state.start_list) = (range.first, open.state.newest_list);
         }
@@ -135,7 +134,8 @@ impl<'f> Follower<'f> {
         });
         self.save(&mut open, range.end)?;
         if !queue_list.is_empty() {
-            // A new list comes whenever the log's start has moved. `resume` deletes the files that are now unneeded.
+            // The source sends a new list whenever the log's start has moved. `resume` deletes the files that are no
+            // longer needed.
             open.log = self.folder.resume(&open.state)?;
         }
         open.last_range = Some(range.clone());
@@ -255,8 +255,8 @@ impl<'f> Follower<'f> {
     }
 }
 
-/// Returns the range of the source's log, and the source's compressed queue list. The list is empty if the copy's own
-/// is up to date.
+/// Returns the range of the source's log, and its compressed queue list. The list is empty if the standby already has
+/// the current one.
 async fn ask_for_range(
     source: &Source<'_>,
     open: Option<&OpenCopy>,

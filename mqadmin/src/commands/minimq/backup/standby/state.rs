@@ -21,7 +21,7 @@ const STATE_FILE: &str = "state";
 const QUEUE_LIST_PREFIX: &str = "queues-";
 const VERSION: u32 = 1;
 
-/// The content of the file `state`, which describes the copy on disk.
+/// The content of the file `state`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct State {
@@ -35,7 +35,7 @@ pub(super) struct State {
     pub(super) start_list: u32,
     /// The checksum of the newest queue list, which has the deletions of topics.
     pub(super) newest_list: u32,
-    /// `None` until the copy has once reached the end of the source's log. Until then it may lack the broker's
+    /// `None` until the copy first reaches the end of the source's log. Until then the copy may lack the broker's
     /// settings.
     pub(super) complete: Option<Complete>,
 }
@@ -175,7 +175,7 @@ impl StandbyFolder {
         self.path(&format!("{QUEUE_LIST_PREFIX}{checksum}"))
     }
 
-    /// Returns the checksum by which a state names this list.
+    /// Returns the checksum by which `State` refers to this list.
     pub(super) fn save_queue_list(&self, compressed: &[u8]) -> Result<u32, Failure> {
         let checksum = crc32fast::hash(compressed);
         replace_file(&self.queue_list_path(checksum), compressed).map_err(store_failure)?;
@@ -197,7 +197,7 @@ impl StandbyFolder {
         let queue_list = self.queue_list(state)?;
         let log = self.resume(state)?;
         log.finish(state.end, &queue_list).map_err(store_failure)?;
-        // Errors do not matter: a broker ignores this folder.
+        // Errors do not matter, because a broker ignores this folder.
         let _ = std::fs::remove_dir_all(self.root.join(FOLDER));
         Ok(())
     }
