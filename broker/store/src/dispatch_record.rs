@@ -34,8 +34,7 @@ impl<'a> DispatchProperties<'a> {
     }
 }
 
-/// A record of the commit log as consume queues, index and long polls need it. It borrows the bytes of the log and is
-/// only valid while the record is dispatched.
+/// A record of the commit log, as consume queues, index and long polls need it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DispatchRecord<'a> {
     /// Topic as stored. For a delayed message this is the schedule topic.
@@ -47,15 +46,14 @@ pub struct DispatchRecord<'a> {
     pub tags_code: i64,
     /// When the broker stored it, ms.
     pub store_timestamp: i64,
-    /// The record's offset in its consume queue; 0 for half (*prepared*) messages and rolled-back ones, which have no
-    /// entry.
+    /// The record's offset in its consume queue; 0 for half and rolled-back messages, which have no entry.
     pub queue_offset: QueueOffset,
     /// Value of `KEYS`: index keys separated by single spaces; empty if there is none.
     pub keys: &'a str,
     pub uniq_key: Option<&'a str>,
     /// `sysFlag`. Its transaction bits decide whether the record gets queue and index entries.
     pub sys_flag: i32,
-    /// Commit log offset of the prepared (half) message that this record commits or rolls back, else 0.
+    /// Commit log offset of the half message that this record commits or rolls back, else 0.
     pub prepared_transaction_offset: i64,
     pub properties: &'a [u8],
     /// Whether the body or the properties are damaged. Such a record gets a filler in its queue, so that later queue
@@ -111,7 +109,7 @@ impl<'a> DispatchRecord<'a> {
         self.physical_offset.plus(i64::from(self.size))
     }
 
-    /// Whether the record has an entry in its consume queue. Prepared and rolled-back records have none.
+    /// Whether the record has an entry in its consume queue. Half and rolled-back messages have none.
     #[must_use]
     pub fn is_consumable(&self) -> bool {
         // The transaction bits are 0x0 for a plain message, and 0x8 for a committed one.

@@ -1,13 +1,12 @@
 //! The file `epochs` in the store's root folder: which masters wrote which parts of the log, and the rest of the
 //! store's replication state. A store that was never replicated has no such file; RocketMQ ignores it.
 //!
-//! An *epoch* begins whenever a master starts or is elected. It has a number and a random `mark`. The mark
-//! distinguishes the epochs of two brokers that used the same number. Comparing the epochs of two logs shows up to
-//! where the logs are equal ([`common_point`]).
+//! An epoch begins whenever a master starts or is elected. It has a number and a random `mark`. Comparing the epochs of
+//! two logs shows how far the logs are equal ([`common_point`]).
 //!
-//! Epoch numbers are grouped into *generations* of `EPOCHS_PER_GENERATION`. A *promotion* (an operator makes a slave
-//! master) starts a new generation, and the generation's number is the promotion's time in ms. A restart of a master
-//! adds only 1 to the epoch number, so the old master's epochs never catch up with those of the promoted slave.
+//! Epoch numbers are grouped into *generations* of `EPOCHS_PER_GENERATION`. When an operator *promotes* a slave to
+//! master, a new generation starts, numbered with the promotion's time in ms. A restart of a master adds only 1 to the
+//! epoch number, so the old master's epochs never catch up with those of the promoted slave.
 //!
 //! The file is text, and always replaced as a whole. The fields of a line are separated by tabs:
 //!
@@ -48,11 +47,11 @@ pub const MOST_EPOCHS: usize = 1024;
 /// Disk space is reserved for the file to grow by this many bytes, which is about twenty epochs.
 const RESERVED_GROWTH_BYTES: usize = 1024;
 
-/// Written instead of a boot id with `SYNC_FLUSH`: every acknowledged message was on disk, so a power cut cannot have
-/// lost any.
+/// Replaces the boot id under `SYNC_FLUSH`, where every acknowledged message is on disk, so a power cut cannot lose
+/// any.
 const SYNCED: &str = "synced";
 
-/// A part of the log that one master wrote. It lasts until a master next starts or is elected.
+/// A range of the log that one master wrote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Epoch {
     /// Rises from epoch to epoch among the brokers with one `brokerName`.
@@ -97,9 +96,8 @@ pub struct EpochsContent {
     pub in_sync: Vec<Member>,
     /// The next startup truncates the log at this offset: see [`crate::LogStore::cut`].
     pub cut: Option<PhysicalOffset>,
-    /// The *high watermark* before a restart: consumers could read the log only up to this offset, because the slaves
-    /// lacked the rest. The later messages must stay hidden until they are confirmed. Recovery adds them to the consume
-    /// queues, so the offset has to be saved here.
+    /// The high watermark before a restart. Later messages must stay hidden until they are confirmed, but recovery adds
+    /// them to the consume queues, so the offset has to be saved here.
     pub shown: Option<PhysicalOffset>,
     boot_id: String,
 }
@@ -134,8 +132,8 @@ impl EpochsContent {
         now_ms.max(generation(self.newest_seen) + 1)
     }
 
-    /// `epoch` is the newest epoch that another broker knows. Returns whether it shows that a slave was promoted
-    /// without this store's knowledge.
+    /// Whether `epoch`, the newest that another broker knows, shows that a slave was promoted without this store's
+    /// knowledge.
     #[must_use]
     pub fn is_outdated_by(&self, epoch: i64) -> bool {
         generation(epoch) > generation(self.newest_seen)
@@ -156,16 +154,16 @@ impl EpochsContent {
         self.newest_seen = self.newest_seen.max(number);
     }
 
-    /// Records the high watermark `shown`, up to which consumers may have read, after recovery has filled the queues up
-    /// to the log's `end`. If a lower value is already recorded, that value stays. A value at or beyond `end` is
-    /// cleared, because consumers may then have read the whole log.
+    /// Records the high watermark `shown`, after recovery has filled the queues up to the log's `end`. A lower value
+    /// that is already recorded stays. A value at or beyond `end` is cleared, because consumers may then have read the
+    /// whole log.
     pub fn note_shown(&mut self, shown: PhysicalOffset, end: PhysicalOffset) {
         let shown = self.shown.map_or(shown, |before| before.min(shown));
         self.shown = Some(shown).filter(|shown| *shown < end);
     }
 
-    /// Replaces the epochs by those of the master whose log is copied. `newest_seen`: the newest epoch that the master
-    /// knows.
+    /// Replaces the epochs with those of the master whose log is copied. `newest_seen` is the newest epoch that the
+    /// master knows.
     pub fn adopt(&mut self, newest_seen: i64, epochs: &[Epoch]) {
         self.epochs = epochs.to_vec();
         self.newest_seen = self.newest_seen.max(newest_seen);
@@ -287,14 +285,14 @@ pub(crate) struct Epochs {
     /// The value that this run of the store writes in the file's `boot` line.
     boot_id: String,
     content: Mutex<Option<EpochsContent>>,
-    /// Serializes updates. It is separate from `content`, so that readers never wait for the disk: a slow disk would
+    /// Serializes updates. It is separate from `content`, so that readers never wait for the disk. A slow disk would
     /// otherwise stall the broker's heartbeats.
     writing: Mutex<()>,
 }
 
 impl Epochs {
     /// Reads the file, if it exists, and records in it whether messages may have been lost since the store was last
-    /// opened. `clean`: the last shutdown was clean.
+    /// opened. `clean` says whether the last shutdown was clean.
     pub(crate) fn load(
         disk: &Arc<dyn Disk>,
         root: &Path,
@@ -349,8 +347,8 @@ impl Epochs {
         self.content.lock().clone()
     }
 
-    /// Persists the high watermark, see [`EpochsContent::note_shown`]. A full disk must not stop the startup; the value
-    /// is then kept in memory and written with the next change.
+    /// Persists the high watermark (see [`EpochsContent::note_shown`]). A full disk must not stop the startup, so the
+    /// value then stays in memory until the next change writes it.
     pub(crate) fn record_high_watermark(
         &self,
         high_watermark: PhysicalOffset,
@@ -396,8 +394,8 @@ impl Epochs {
 /// The offset up to which two logs are equal, found by comparing their epochs. Each log is given by its epochs and its
 /// end.
 ///
-/// The logs are equal up to the start of the newest epoch that both have. Within that epoch, they are equal as far as
-/// both logs have it. `None` if they have no common epoch.
+/// They are equal up to the start of their newest common epoch, and within that epoch as far as both have it. `None` if
+/// they have no common epoch.
 #[must_use]
 pub fn common_point(
     (ours, our_end): (&[Epoch], PhysicalOffset),

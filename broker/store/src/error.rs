@@ -151,9 +151,8 @@ pub enum AppendError {
     Closed,
 }
 
-/// Why a slave did not append data of its master's log. Invalid data leaves the local log unchanged. But valid data
-/// that spans several log files is appended file by file. If the store refuses a later part, the earlier parts stay in
-/// the log.
+/// Why a slave did not append data from its master's log. Invalid data leaves the local log unchanged. Valid data that
+/// spans several log files is appended file by file, so the earlier parts stay if the store refuses a later one.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReplicaError {
     /// The data does not begin where the local log ends.

@@ -9,8 +9,8 @@
 //! the first of them, the others would just miss it and wait for two syncs. So after answering N senders, the flush
 //! thread waits until N are waiting again, but for at most half the duration of a sync.
 //!
-//! *Time limits.* Another thread answers senders whose time limit is over, so they get an answer even if the sync
-//! hangs. A third thread writes the checkpoint, so that no sender waits for that file's sync.
+//! *Time limits.* A second thread answers senders whose time limit is over, even if the sync hangs. A third thread
+//! writes the checkpoint, so that no sender waits for that file's sync.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -76,7 +76,7 @@ struct WaitQueue {
     stop: bool,
 }
 
-/// Buffers in which `answer_waiters` divides the requests. They are kept to reuse their memory.
+/// Reusable buffers for `answer_waiters`.
 #[derive(Default)]
 struct FlushScratch {
     done: Vec<FlushRequest>,
@@ -116,8 +116,8 @@ impl Settings {
         }
     }
 
-    /// Time between two checks of the log. It is shorter than `interval`, so that the next flush ends, and not just
-    /// starts, within `interval`. That flush will take about as long as the last one, `sync_time`.
+    /// Time between two checks of the log. It is shorter than `interval` by `sync_time`, the duration of the last
+    /// flush, so that the next flush also ends within `interval`.
     fn check_period(&self, sync_time: Duration) -> Duration {
         // Also subtract a margin of a tenth, but keep at least half of the interval.
         self.interval - (sync_time + self.interval / 10).min(self.interval / 2)
@@ -133,7 +133,7 @@ impl Settings {
 }
 
 /// Whether the next sync should wait for the senders that were just `answered` to send again. A single sender gains
-/// nothing from that. And if half as many are `waiting` already, the senders probably do not send in step.
+/// nothing from that. If half as many are `waiting` already, the senders probably do not send in lockstep.
 fn is_worth_gathering(answered: usize, waiting: usize) -> bool {
     answered > 1 && waiting < answered / 2
 }
@@ -148,7 +148,8 @@ pub(crate) struct Flusher {
     queue: Mutex<WaitQueue>,
     /// Length of the queue, readable without its lock.
     waiter_count: AtomicUsize,
-    /// While the flush thread gathers senders, it is notified when this many are waiting. Otherwise `usize::MAX`.
+    /// During the wait for a group commit, the number of waiting senders that wakes the flush thread. Otherwise
+    /// `usize::MAX`.
     group_target: AtomicUsize,
     group_complete: Signal,
     stop: AtomicBool,
@@ -312,7 +313,7 @@ impl Flusher {
         stats
     }
 
-    /// For a simulated store without threads. An error needs no handling here: the waiters get it, and the store
+    /// For a simulated store without threads. An error needs no handling here, because the waiters get it and the store
     /// refuses further messages.
     pub(crate) fn flush_if_needed(&self) {
         if self.should_flush_now() {
@@ -461,7 +462,6 @@ impl Flusher {
         self.log.max_offset().get() - self.log.flushed_offset().get()
     }
 
-    /// Answers `TimedOut` to senders whose time limit is over.
     fn run_deadlines(&self) {
         let mut queue = self.queue.lock();
         while !queue.stop {
@@ -484,9 +484,9 @@ impl Flusher {
                 Some(deadline) => {
                     self.deadline_wakeup.wait_until(&mut queue, deadline);
                 }
-                // No sender waits. Sleep for `syncFlushTimeout`. The deadline of a sender that arrives meanwhile lies
-                // after that sleep, so the sender need not wake this thread. If still no sender waits afterwards, sleep
-                // until the next sender arrives.
+                // No sender waits, so sleep for `syncFlushTimeout`. A sender that arrives meanwhile need not wake this
+                // thread, because its deadline lies after that sleep. If none has arrived by then, sleep until one
+                // does.
                 None => {
                     let timed_out = self
                         .deadline_wakeup

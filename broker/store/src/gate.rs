@@ -17,9 +17,8 @@ pub struct Gate {
     fence: OnceLock<Fence>,
 }
 
-/// Keeps all messages out of the log while a cluster at a second site takes over. It stops even the delayed messages
-/// that the broker itself appends when they are due. The broker and the gate share the flag `is_up`, so a change of the
-/// flag takes effect at once.
+/// Keeps all messages out of the log while a cluster at a second site takes over, even the delayed messages that the
+/// broker itself appends when they are due. The broker shares the flag `is_up`, so a change takes effect at once.
 #[derive(Debug)]
 struct Fence {
     is_up: Arc<AtomicBool>,
@@ -159,8 +158,7 @@ impl Gate {
         self.reasons.read().highest_priority().cloned()
     }
 
-    /// Returns why the gate is shut, as [`Gate::refusal`] does, together with the kind of the reason. Does not change
-    /// the gate.
+    /// As [`Gate::refusal`], together with the kind of the reason. Does not change the gate.
     #[must_use]
     pub fn shut(&self) -> Option<(Shut, Arc<Refusal>)> {
         let reasons = self.reasons.read();

@@ -1,11 +1,10 @@
 //! Adds an entry for each record of the commit log to its consume queue, which makes the message readable
-//! (`DefaultMessageStore` of RocketMQ 4.9.8). It stops at the log's `dispatch_limit`, the end of what consumers may
-//! see.
+//! (`DefaultMessageStore` of RocketMQ 4.9.8).
 //!
 //! The dispatch thread sleeps until the log has grown, and then dispatches a batch of records. If consumers are
-//! waiting, it passes each message to the `DispatchListener`. A *sender's thread* is one that has just appended
-//! messages. It may dispatch a small batch itself ([`Dispatcher::dispatch_here`]). Then a single message reaches a
-//! waiting consumer without waking another thread.
+//! waiting, it passes each message to the `DispatchListener`. A *sender's thread*, one that has just appended messages,
+//! may dispatch a small batch itself ([`Dispatcher::dispatch_here`]). A single message then reaches a waiting consumer
+//! without waking another thread.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering, fence};
@@ -57,15 +56,15 @@ pub trait DispatchListener: Send + Sync {
     /// to wait just after this call is not notified, so it must recheck its queue's end after registering.
     fn is_waiting(&self) -> bool;
 
-    /// Called once for a batch that has messages with a delay level, after they became readable in their internal
-    /// queue, even if no consumer is waiting.
+    /// Called once for a batch that has messages with a delay level, even if no consumer is waiting. The messages are
+    /// then readable in their internal queue.
     fn delayed_messages(&self) {}
 
     /// As `delayed_messages`, for *timed* messages, which have an exact delivery time. The argument is the earliest of
     /// their due times.
     fn timed_messages(&self, _due_ms: i64) {}
 
-    /// Called for each message that became readable, on the dispatch thread or on a sender's thread, so it must be
+    /// Called for each message that became readable. Runs on the dispatch thread or on a sender's thread, so it must be
     /// quick.
     fn dispatched(&self, message: &Dispatched<'_>);
 
@@ -73,8 +72,8 @@ pub trait DispatchListener: Send + Sync {
     fn batch_end(&self) {}
 }
 
-/// Computes the Bloom filter that is stored with a message's queue entry (`enableCalcFilterBitMap`). It says which
-/// groups' SQL filters may match the message.
+/// Computes the stored bits of a message: a Bloom filter that says which groups' SQL filters may match it
+/// (`enableCalcFilterBitMap`).
 pub trait FilterBits: Send + Sync {
     /// Appends the record's Bloom filter, if any, to `out`.
     fn bits_of(&self, record: &DispatchRecord<'_>, out: &mut Vec<u8>);
@@ -195,8 +194,8 @@ impl Dispatcher {
             && self.position() >= end
     }
 
-    /// Part of deleting `topic` at the log offset `below`. Earlier messages of the topic may still await dispatch, and
-    /// would recreate its queues, so dispatch skips them from now on. Runs `work` with dispatch paused.
+    /// Makes dispatch skip the messages of a deleted `topic` below the log offset `below`, because they would recreate
+    /// its queues. Runs `work` with dispatch paused.
     pub(crate) fn skip_deleted_topic<R>(
         &self,
         topic: &str,
@@ -222,7 +221,7 @@ impl Dispatcher {
     }
 
     /// Dispatches newly appended records on the caller's thread, if they are few. Otherwise, or after an error, wakes
-    /// the dispatch thread. If another thread is dispatching, that thread handles the records: this call never waits.
+    /// the dispatch thread. Never waits for another thread that is dispatching, but leaves the records to it.
     pub fn dispatch_here(&self) {
         for _ in 0..MAX_INLINE_BATCHES {
             // If `try_lock` fails, this thread leaves its records to the lock's holder, which checks the log again
@@ -267,7 +266,7 @@ impl Dispatcher {
             let position = self.position.load(Ordering::Relaxed);
             let limit = self.log.dispatch_limit();
             if limit.get() <= position {
-                // Clear any failure: a sender's thread may have dispatched the batch that failed here.
+                // Clear any failure, because a sender's thread may have dispatched the batch that failed here.
                 self.set_failure(None);
                 return Progress::Made;
             }
@@ -340,7 +339,7 @@ impl Dispatcher {
         self.gate.set_dispatch_trouble(failure.clone());
     }
 
-    /// Dispatches one batch. After an error the same batch is repeated: queues ignore entries that they already have.
+    /// After an error the same batch is repeated, which is safe because queues ignore entries that they already have.
     fn dispatch_batch(
         &self,
         state: &mut DispatchState,
@@ -375,7 +374,7 @@ impl Dispatcher {
             if let Some(filter_bits) = &filter_bits {
                 filter_bits.bits_of(record, bits);
             }
-            // Only recovery may empty a queue, so `restart_below` is 0 here: no record ends at that log offset.
+            // Only recovery may empty a queue, so `restart_below` returns 0, an offset at which no record ends.
             add_to_queue(&self.queues, recent, record, bits, WhenFull::Fail, |_| 0)
         });
         if let Ok(BatchEnd::Until(to) | BatchEnd::Stuck { at: to, .. }) = batch {
@@ -383,8 +382,7 @@ impl Dispatcher {
             if messages > 0 {
                 self.notify_listener(tailer, from..to, has_delayed, first_due_ms);
             }
-            // The thread that builds the key index waits for this signal. The signal comes after the listener's calls,
-            // so that consumers are served first.
+            // Wake the indexer only after calling the listener, so that consumers are served first.
             self.progress.notify();
         }
         add(&self.log.counters.dispatch_batches, 1);
@@ -456,18 +454,17 @@ impl Dispatcher {
 struct DispatchState {
     tailer: LogTailer,
     recent: RecentQueues,
-    /// A reusable buffer for the `FilterBits` of one record.
+    /// A reusable buffer for the stored bits of one record.
     bits: Vec<u8>,
     /// Deleted topics whose last messages are not dispatched yet, with the offset of the deletion.
     deleted: Vec<(Box<str>, PhysicalOffset)>,
 }
 
-/// Adds the entry of a record to its consume queue. Used by the dispatcher and by recovery.
+/// Adds the entry of a record to its consume queue.
 ///
-/// A topic that was deleted and recreated counts its queue offsets from 0 again. So recovery may find the record's
-/// queue offset taken by a message of the old topic. `restart_below(topic)` is the log offset up to which such old
-/// messages may be discarded. If all of the queue's records end at or before it, the queue is emptied and starts again
-/// with this record. Otherwise the record gets no entry.
+/// A recreated topic counts its queue offsets from 0 again, so recovery may find the record's offset taken by a message
+/// of the old topic. If all of the queue's records end at or before the log offset `restart_below(topic)`, the queue is
+/// emptied and starts again with this record. Otherwise the record gets no entry.
 pub(super) fn add_to_queue(
     queues: &ConsumeQueues,
     recent: &mut RecentQueues,

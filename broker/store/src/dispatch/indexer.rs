@@ -22,8 +22,8 @@ use crate::signal::Signal;
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 /// The timeout for waiting on the dispatcher. It expires only if the store is idle or a wake-up is lost.
 const MAX_WAIT: Duration = Duration::from_secs(3600);
-/// Pause when everything is indexed. Messages that arrive meanwhile are indexed together, so not every message wakes
-/// the thread.
+/// The pause when everything is indexed. Messages that arrive meanwhile are indexed together, so that not every message
+/// wakes the thread.
 const IDLE_PAUSE: Duration = Duration::from_millis(2);
 
 #[derive(Debug)]
@@ -185,8 +185,8 @@ impl Indexer {
         self.index.write_out()?;
         let to = match batch {
             BatchEnd::Until(to) if to > from => to,
-            // Nothing could be read at `from`, although the dispatcher is past it: the dispatcher has skipped this
-            // offset, or its log file is missing. Continue with the next file.
+            // Nothing could be read at `from`, although the dispatcher is past it. Either the dispatcher has skipped
+            // this offset, or its log file is missing. Continue with the next file.
             BatchEnd::Until(_) | BatchEnd::Stuck { .. } => self
                 .log
                 .next_file_start(PhysicalOffset(from))

@@ -14,9 +14,9 @@ const JOURNAL_MARKER: i64 = -1;
 pub(crate) struct PreRecoveryState {
     /// The offset up to which the commit log had been flushed, according to the checkpoint.
     pub(crate) flushed: i64,
-    /// The commit log range of the last record listed in the journal topic's consume queue.
+    /// The log range of the last record in the journal's consume queue.
     pub(crate) last_journal_record: Option<Range<i64>>,
-    /// The commit log range of the last journal record that was written completely but is damaged.
+    /// The log range of the last journal record that was written completely but is damaged.
     pub(crate) last_damaged_record: Option<Range<i64>>,
 }
 

@@ -1,5 +1,5 @@
-//! Dispatch follows the commit log. Separate threads fill the consume queues and the key index, so slow indexing never
-//! delays consumers.
+//! Separate threads follow the commit log to fill the consume queues and the key index, so slow indexing never delays
+//! consumers.
 //!
 //! In log offsets, the indexer never passes the dispatcher, the dispatcher never passes `CommitLog::dispatch_limit`,
 //! and that limit never passes the readable end of the log.

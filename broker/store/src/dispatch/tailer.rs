@@ -19,8 +19,8 @@ use crate::offset::PhysicalOffset;
 use crate::prefetch::prefetch;
 use crate::recent_records::RecentCursor;
 
-/// Bytes of the log in a batch: enough that one write to a queue covers many entries, but few enough that the bytes are
-/// still in the processor's cache when they are read again.
+/// Bytes of the log in a batch. Enough for one write to a queue to cover many entries, but few enough to be still in
+/// the CPU cache when they are read again.
 const BATCH_BYTES: i64 = 256 * 1024;
 
 #[derive(Debug)]
@@ -56,7 +56,7 @@ impl LogTailer {
         }
     }
 
-    /// Tells the scanner whether the hot records have been validated before. If so, it only parses them.
+    /// If set, the scanner parses hot records without validating them again.
     pub(super) fn set_already_checked(&mut self, already_checked: bool) {
         self.scanner.set_already_checked(already_checked);
     }
@@ -96,8 +96,8 @@ impl LogTailer {
                 Step::CaughtUp if at < self.log.min_offset().get() => self.log.min_offset().get(),
                 Step::CaughtUp => return Ok(BatchEnd::Until(at)),
                 Step::EndOfFile => {
-                    // The scanner has skipped the end mark. The mark may extend beyond `limit`, if a slave has received
-                    // only a part of it. In that case stop before the mark.
+                    // The scanner has skipped the end mark. If a slave has received only a part of the mark, it extends
+                    // beyond `limit`, so stop before it.
                     if self.scanner.position() > limit {
                         return Ok(BatchEnd::Until(at));
                     }
@@ -134,8 +134,8 @@ impl LogTailer {
                     at + size as i64
                 }
                 Step::Nothing { reason, size } => {
-                    // No record could be read. That is not damage if the record extends beyond `limit`: a slave's
-                    // log can end in the middle of a record, whose rest will follow.
+                    // No record could be read. That is not damage if the record extends beyond `limit`, because a
+                    // slave's log can end in the middle of a record.
                     let is_incomplete = size.map_or(limit - at < MIN_RECORD_LEN as i64, |size| {
                         at + size as i64 > limit
                     });
