@@ -98,8 +98,7 @@ fn parse_broker_id(text: &str) -> Result<i64, String> {
         .map_err(|_| format!("-b: expected one brokerId, not `{text}`"))
 }
 
-/// Checks that the set is in `cluster`, if one is given. Set names are unique across clusters, so this only guards
-/// against a mix-up.
+/// Set names are unique across clusters, so this check only guards against a mix-up.
 async fn check_cluster(cx: &Context, cluster: Option<&str>, set: &str) -> Result<(), Failure> {
     let Some(cluster) = cluster else {
         return Ok(());
@@ -151,7 +150,6 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(crate) async fn elect(cx: &Context, args: &ElectMasterArgs) -> Outcome {
     let slave_or_set = &*resolve_slave_or_set(cx, args).await?;
-    // Read each member's ACL users now, to warn afterwards if the new master lacks some.
     let users = UsersOfSet::read(cx, slave_or_set).await;
     // Name servers that hold no elections have no leader. That is an error only with `--controllerAddress`.
     let leader = match leader(cx, args.controllers.as_deref()).await {
@@ -220,8 +218,8 @@ fn report(addr: &str, elected: &ElectedMaster) -> Report {
     ))
 }
 
-/// Waits until the set has an active master with a higher epoch (election number) than in `before`. Returns its address
-/// and details.
+/// Waits until the set has an active master with a higher epoch than in `before`. Returns that master's address and
+/// details.
 async fn wait_for_new_master(
     cx: &Context,
     leader: &str,
@@ -273,8 +271,8 @@ async fn wait_for_new_master(
     )))
 }
 
-/// The address of the set's most up-to-date slave, by epoch and then by end offset. The epoch comes first, because a
-/// longer log of an older epoch may end with records that a later master lacks.
+/// Compares the slaves by epoch and then by end offset. The epoch comes first, because a longer log of an older epoch
+/// may end with records that a later master lacks.
 async fn most_up_to_date_slave(cx: &Context, broker: &str) -> Result<String, Failure> {
     let members = cx.list_brokers(None).await?;
     if members.iter().all(|member| member.broker_name != broker) {

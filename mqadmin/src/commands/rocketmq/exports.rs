@@ -22,7 +22,7 @@ use crate::queries::brokers::{config, first_rate, number};
 use crate::queries::topics::has_priorities;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
-/// The default folder, as in Apache RocketMQ's mqadmin.
+/// The same default as in Apache RocketMQ's mqadmin.
 const FOLDER: &str = "/tmp/rocketmq/export";
 const EXPORTED_SETTINGS: &[&str] = &[
     "brokerClusterName",

@@ -1,5 +1,5 @@
-//! The `mqadmin` commands, named as in RocketMQ, that create, change, delete and show the settings of a consumer group
-//! (a "subscription group" in RocketMQ's terms).
+//! RocketMQ's commands that create, change, delete and show the settings of a consumer group, which RocketMQ calls a
+//! "subscription group".
 
 use clap::ArgAction::Set;
 use clap::Args;

@@ -1,5 +1,5 @@
-//! The commands that inspect the connected clients (members) of consumer and producer groups: their connections, and
-//! the running info that consumers report about themselves.
+//! The commands that show the members of consumer and producer groups, and the running info that consumers report about
+//! themselves.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
 //! The `queryMsgBy…` commands find messages by id, key or offset. A message's *tracks* say which groups have consumed
 //! it. Some commands can also resend the message, or have a chosen consumer process it.
 //!
-//! RocketMQ calls the producer's id of a message its "unique key". That id is looked up in a topic's index.
+//! RocketMQ calls the producer's id of a message its "unique key".
 
 use std::fmt;
 use std::str::FromStr;
@@ -219,7 +219,7 @@ fn state_name(state: TrackState, failed_delivery: Option<FailureOutcome>) -> &'s
     }
 }
 
-/// Refuses the options that show a body, for a command that resends the message or has a consumer process it.
+/// For a command that resends the message, or has a consumer process it.
 fn refuse_display_options(display: &BodyDisplay) -> Result<(), Failure> {
     if display.pretty || display.body_file.is_some() || display.body_format.is_some() {
         return Err(Failure::Usage(
@@ -255,7 +255,7 @@ fn describe_with_body(display: &BodyDisplay, report: Report, message: &Delivery)
 pub(crate) struct Track {
     pub(crate) group: String,
     pub(crate) state: &'static str,
-    /// Why the state is unknown. The field is also used for the verdict of the group's filter, which is no error.
+    /// Why the state is unknown, or the verdict of the group's filter.
     pub(crate) error: Option<String>,
 }
 
@@ -325,7 +325,7 @@ async fn report_with_tracks(cx: &Context, display: &BodyDisplay, messages: &[Del
     Ok(report.with_json(json))
 }
 
-/// The `(group, client id)` of the consumer selected by `-g` and `-d`, which must be used together.
+/// The `(group, client id)` of the consumer that `-g` and `-d` select.
 fn selected_member(recipient: &Recipient) -> Result<Option<(&str, &str)>, Failure> {
     match (recipient.group.as_deref(), recipient.client_id.as_deref()) {
         (Some(group), Some(client)) => Ok(Some((group, client))),
@@ -415,8 +415,8 @@ async fn find_by_any_id(
     let may_be_producer_id = id.len() >= 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
     let topics = match args.topic.as_deref() {
         Some(topic) => vec![topic.to_owned()],
-        // Search all topics only for a possible producer's id. If the error has a response code, `id` is an offset id,
-        // because a broker has answered at the address that it encodes.
+        // Search all topics only if `id` may be a producer's id. An error with a response code shows that `id` is an
+        // offset id, because a broker has answered at the address that `id` encodes.
         None if !may_be_producer_id || offset_id_error.code().is_some() => {
             return Err(offset_id_error.into());
         }
@@ -439,8 +439,9 @@ async fn find_by_any_id(
             message.stored_ms(),
         )
     });
-    // If nothing was found and a broker could not read its archive, the message may be there, so report that broker's
-    // error. Other failures are expected when searching many topics: the account may not be allowed to read them all.
+    // If nothing was found and a broker could not read its archive, the message may be in that archive, so report the
+    // error. Other failures are expected when searching many topics, because the account may not be allowed to read
+    // them all.
     let mut failed = failed.into_iter().filter_map(Result::err);
     if first.is_none()
         && let Some(outage) =
@@ -456,7 +457,6 @@ async fn find_by_any_id(
     })
 }
 
-/// With `-c`, fails unless a broker of that cluster has stored the message.
 async fn check_cluster(
     cx: &Context,
     args: &QueryMsgByIdArgs,

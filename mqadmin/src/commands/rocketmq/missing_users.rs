@@ -9,7 +9,7 @@ use crate::connection::context::{BrokerAddress, Context};
 use crate::failure::cause::is_denied;
 use crate::output::text;
 
-/// The timeout for reading a member's users. It is short, so that a dead master does not delay the election.
+/// Short, so that a dead master does not delay the election.
 const TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_NAMED_USERS: usize = 10;
 
@@ -51,8 +51,8 @@ impl UsersOfSet {
         set
     }
 
-    /// Returns a warning if the new master, at address `master`, lacks users or denies access to mqadmin. Its users are
-    /// compared with the old master's, or with another member's if the old master did not answer.
+    /// Returns a warning if the new master, at address `master`, lacks users or denies access to mqadmin. The new
+    /// master is compared with the old one, or with another member if the old one did not answer.
     pub(super) fn warning(&self, master: &str) -> Option<String> {
         let (other, expected) = self.members.iter().find(|(addr, _)| addr != master)?;
         let remedy = format!(

@@ -1,5 +1,4 @@
-//! The commands that are compatible with Apache RocketMQ's `mqadmin`, such as `updateTopic`: they have the same names
-//! and options.
+//! The commands that have the same names and options as in Apache RocketMQ's `mqadmin`, such as `updateTopic`.
 
 pub(crate) mod acl_accounts;
 pub(crate) mod acl_policies;

@@ -1,5 +1,5 @@
 //! `mqadmin startMonitoring`: checks all consumer groups at an interval, and reports those that lag, make no progress,
-//! or whose members have different subscriptions.
+//! or have members with different subscriptions.
 
 use std::time::Duration;
 
@@ -79,7 +79,6 @@ fn problems_of(group: &GroupProgress, lag_threshold: i64) -> Vec<(&'static str, 
 async fn run_round(cx: &Context, lag_threshold: i64) -> Result<bool, Failure> {
     let masters = cx.masters(None).await?;
     let (groups, mut failures) = all_groups(cx).await?;
-    // (group, kind, description) of each problem.
     let mut found: Vec<(String, &'static str, String)> = Vec::new();
     for group in &groups {
         let problems = problems_of(group, lag_threshold);

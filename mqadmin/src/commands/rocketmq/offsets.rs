@@ -1,5 +1,5 @@
-//! The `mqadmin` commands that change a consumer group's offsets in a topic: reset them to a time, skip the backlog, or
-//! copy them from another group.
+//! The commands that change a consumer group's offsets in a topic: reset them to a time, skip the backlog, or copy them
+//! from another group.
 
 use clap::ArgAction::Set;
 use clap::Args;
