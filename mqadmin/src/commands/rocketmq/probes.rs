@@ -96,7 +96,7 @@ struct ClusterRtArgs {
     times: Option<u64>,
 }
 
-/// Sends a message of this size, and returns the outcome with the milliseconds that it took.
+/// Returns the outcome of one send, and the milliseconds that it took.
 async fn probe(
     producer: &Producer,
     queue: &MessageQueue,

@@ -88,7 +88,8 @@ pub(crate) async fn progress(cx: &Context, args: &ConsumerProgressArgs) -> Outco
         sets.contains(&queue.broker_name) && topic.is_none_or(|topic| queue.topic == topic)
     };
     let stats = group_stats(cx, group, topic).await;
-    // Warn of messages that were removed unconsumed. Do so before `stats?`, which fails for a group without offsets.
+    // Warn of messages that were removed before the group consumed them. Do so before `stats?`, which fails for a group
+    // without offsets.
     for loss in losses::fetch_for_group(cx, group, args.cluster.as_deref()).await {
         if topic.is_none_or(|topic| loss.topic == topic) {
             cx.reach.warn(loss.description);
@@ -110,8 +111,8 @@ pub(crate) async fn progress(cx: &Context, args: &ConsumerProgressArgs) -> Outco
     received_queues.retain(|row| {
         row.waiting + row.in_flight > 0 || !row.queue.topic.starts_with(name::RETRY_PREFIX)
     });
-    // A queue in receive mode has no single consumer offset. In its place the broker reports the maximum offset minus
-    // the lag, so that RocketMQ's tools compute the right lag. Show the oldest unacknowledged offset instead.
+    // A queue in receive mode has no single consumer offset. The broker reports the maximum offset minus the lag in its
+    // place, so that RocketMQ's tools compute the right lag. Show the oldest unacknowledged offset instead.
     let oldest_unacked = BTreeMap::from_iter(
         received_queues
             .iter()
@@ -235,7 +236,6 @@ async fn progress_of_all(cx: &Context, args: &ConsumerProgressArgs) -> Outcome {
             plain_cell(row.lag_messages)
         }),
     ];
-    // With `false`, these columns appear only in JSON.
     columns.extend(lag_details(false));
     Ok(Report::default()
         .columns(&groups, &columns)

@@ -1,5 +1,4 @@
-//! The tables that `mqadmin broker replicas` (replication lag) and `broker elections` (masters and in-sync replicas)
-//! print on a terminal, with one row for each broker.
+//! The tables that `mqadmin broker replicas` and `broker elections` print in plain mode.
 
 use minimq_protocol::body::{HaRuntimeInfo, ReplicasInfo};
 
@@ -24,9 +23,8 @@ struct Replica<'a> {
     bytes_per_second: i64,
 }
 
-/// The table of `broker replicas`. Its rows come from the slaves' own reports, or from the masters' lists of slaves if
-/// no slave has answered. The two sources cannot be merged, because a master knows its slaves only by their
-/// connections' ephemeral ports.
+/// The rows come from the slaves' own reports, or from the masters' lists of slaves if no slave has answered. The two
+/// sources cannot be merged, because a master knows its slaves only by their connections' ephemeral ports.
 pub(super) fn replicas(brokers: &[(&str, HaRuntimeInfo)]) -> Report {
     let (mut report, mut rows) = (Report::default(), Vec::new());
     for (master, info) in brokers.iter().filter(|(_, info)| info.master) {

@@ -1,5 +1,5 @@
-//! `haStatus` asks brokers how far slaves lag behind their masters. `getSyncStateSet` shows the master and the in-sync
-//! replicas of each broker set; it asks the leader of the name servers, which elect the masters.
+//! `haStatus` asks brokers how far slaves lag behind their masters. `getSyncStateSet` asks the leader of the name
+//! servers for the master and the in-sync replicas of each broker set.
 
 use std::time::Duration;
 
@@ -107,7 +107,7 @@ async fn sync_state_sets(cx: &Context, args: &GetSyncStateSetArgs) -> Outcome {
     Ok(report.with_json(json.get("replicasInfoTable").cloned().unwrap_or_default()))
 }
 
-/// Adds one broker set to the report, in the format of Apache RocketMQ's mqadmin.
+/// Uses the format of Apache RocketMQ's mqadmin.
 fn add_sync_state_set(report: Report, name: &str, set: &ReplicasInfo) -> Report {
     let or_none = |value: Option<String>| value.unwrap_or_else(|| "none".to_owned());
     let replica_text = |identity: &ReplicaIdentity| {

@@ -1,6 +1,5 @@
-//! `mqadmin queryMsgTraceById`: shows who sent a message, who consumed it, and how long that took. The message is
-//! identified by the id that its producer assigned. Clients write these traces to a trace topic, which is searched
-//! within an optional time range.
+//! `mqadmin queryMsgTraceById`: shows who sent a message, who consumed it, and how long that took. It searches the
+//! trace topic, to which clients write, for the id that the producer gave the message.
 
 use clap::Args;
 use serde_json::json;

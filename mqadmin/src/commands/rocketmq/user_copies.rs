@@ -18,7 +18,7 @@ use crate::options::values::List;
 use crate::output::report::Report;
 use crate::syntax::command::Outcome;
 
-/// Timeout for a batch. The master and then its slaves write all users before the answer comes.
+/// The master and then its slaves write all users before a batch is answered.
 const COPY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Why the target broker refused an item, by the name of the user or subject.
@@ -71,7 +71,7 @@ pub(super) async fn copy_acls(cx: &Context, direction: &Direction, only: Option<
     let refusals = batch
         .send(cx, &to, async |acl| cx.admin.update_acl(&to, acl).await)
         .await?;
-    // Keep only the copied policies, to warn of the entries that they have replaced at the target broker.
+    // Keep only the policies that were copied, because a refused one has replaced no entries at the target broker.
     batch
         .items
         .retain(|acl| !refusals.contains_key(&acl.subject));
@@ -101,7 +101,6 @@ struct Batch<T> {
 }
 
 impl<T: ToJson> Batch<T> {
-    /// Keeps only the items named in `only`, if given. Fails if the source broker `from` lacks one of those names.
     fn keep_listed(&mut self, only: Option<&List>, from: &str) -> Result<(), Failure> {
         let Some(List(names)) = only else {
             return Ok(());

@@ -172,8 +172,8 @@ pub(crate) async fn change_everywhere(
         .with_warnings(absent_warnings(cx, target).await))
 }
 
-/// A warning for each broker of the cluster that is down and misses the change. No warning is needed if one broker was
-/// targeted, or if a catalog delivers the change later.
+/// A warning for each broker of the cluster that is down and misses the change. A catalog delivers the change later, so
+/// no warning is needed with one.
 async fn absent_warnings(cx: &Context, target: &Target) -> Vec<String> {
     if target.broker.is_some() || matches!(target.catalog(cx).await, Ok(Some(_))) {
         return Vec::new();
@@ -189,8 +189,8 @@ async fn absent_warnings(cx: &Context, target: &Target) -> Vec<String> {
 }
 
 /// Fails if every targeted broker says that `what` does not exist. Call this before a deletion: as in RocketMQ, brokers
-/// report success even if there is nothing to delete. An operator who misspells a name would then believe that a right
-/// is revoked.
+/// report success even if there is nothing to delete. An operator who misspells a name would otherwise believe that a
+/// right is revoked.
 pub(crate) async fn check_exists(
     cx: &Context,
     target: &Target,
