@@ -32,8 +32,8 @@ pub(crate) struct Context {
     pub(crate) client: Client,
     pub(crate) form: OutputFormat,
     pub(crate) dry_run: bool,
-    /// Whether a command line that we suggest to the user needs a saved context. It does if this client has an account
-    /// or a saved context, which the addresses in `-n` cannot replace.
+    /// Whether a command line that we suggest to the user needs a saved context. True if this client has an account or
+    /// a saved context, because `-n` supplies only addresses.
     pub(crate) needs_context: bool,
     /// The topics that a dry run would have resized. `admin` records the other changes of a dry run.
     pub(crate) planned_resizes: Rc<RefCell<Vec<String>>>,
@@ -233,8 +233,8 @@ impl Context {
         }
         match first_failure {
             Some(failure) if successes.is_empty() => {
-                // Only one error is returned. Record the sets of the brokers that did not answer as unreached, so that
-                // the user still learns of each set.
+                // Only one error is returned, so record the set of each broker that did not answer as unreached. The
+                // user then still learns of all these sets.
                 for addr in unanswered {
                     self.reach.record_unanswered(addr);
                 }
@@ -280,7 +280,7 @@ impl Context {
         Ok(masters.map(|broker| broker.addr).collect())
     }
 
-    /// All brokers of one cluster or of all, sorted. Returns an error if the cluster is unknown.
+    /// The registered brokers of one cluster or of all, sorted. Fails if the cluster is unknown.
     pub(crate) async fn list_brokers(
         &self,
         cluster: Option<&str>,
@@ -319,8 +319,7 @@ impl Context {
         Ok(brokers)
     }
 
-    /// Records as unreached each set that has no master, or no registered broker, as `needs` says. For commands that do
-    /// not choose their brokers with `reachable`.
+    /// For commands that do not choose their brokers with `reachable`.
     pub(crate) async fn record_all_unreached_sets(&self, needs: Needs) -> Result<(), Failure> {
         self.reachable(None, needs).await.map(drop)
     }
@@ -345,8 +344,6 @@ impl Context {
                 Needs::AnyMember,
             );
         }
-        // A running set can also be missing from the route because it has not joined the catalog, so ask the masters of
-        // the sets that the route omits.
         let sets = topology.catalogs.iter().flat_map(|catalog| &catalog.sets);
         let omitted_sets = sets
             .filter(|(name, _)| sets_in_route.iter().all(|set| set.broker_name != **name))

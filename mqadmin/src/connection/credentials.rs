@@ -1,5 +1,5 @@
-//! Finds the account with which `mqadmin` signs requests. It comes from options, the environment, a saved context, or a
-//! file in the format of RocketMQ's `conf/tools.yml`. Secrets are never printed.
+//! Finds the account with which `mqadmin` signs requests. A credentials file has the format of RocketMQ's
+//! `conf/tools.yml`. Secrets are never printed.
 
 use std::path::{Path, PathBuf};
 

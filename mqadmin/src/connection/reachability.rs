@@ -1,5 +1,5 @@
-//! `Reach` collects a command's warnings and unreached sets. The code that selects brokers records them here, and the
-//! command runner adds them to the result. So no command can forget to report them.
+//! `Reach` collects a command's warnings and unreached sets. The code that selects brokers records them here and the
+//! command runner adds them to the result, so no command can forget to report them.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -67,7 +67,6 @@ impl Reach {
                 .values()
                 .map(|addr| (addr.clone(), name.clone()));
             self.set_by_address.borrow_mut().extend(addrs);
-            // The master has broker id 0.
             if needs == Needs::Master && !set.broker_addrs.contains_key(&0) {
                 self.record_unreached(
                     name,

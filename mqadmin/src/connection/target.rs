@@ -50,7 +50,6 @@ impl Target {
         self.broker.is_some() || self.cluster.is_some()
     }
 
-    /// This target if it is given, or else the only cluster.
     pub(crate) async fn or_only_cluster(&self, cx: &Context) -> Result<Self, Failure> {
         // Users of Kafka's tools may pass a setting as `-c key=value`. Point them to `--set`.
         if let Some(setting) = self.cluster.as_ref().filter(|name| name.contains('=')) {
@@ -83,8 +82,8 @@ impl Target {
         Ok(brokers.map(|broker| broker.addr).collect())
     }
 
-    /// The catalog that manages the target's settings, if any. With `-b`, the returned view has the master of that
-    /// broker's set as its proposer, or another master if the set has none.
+    /// The catalog that manages the target's settings, if any. With `-b`, the view's proposer is the master of that
+    /// broker's set, or another master if the set has none.
     pub(crate) async fn catalog(&self, cx: &Context) -> Result<Option<CatalogView>, Failure> {
         if let Some(cluster) = &self.cluster {
             return Ok(cx.topology().await?.catalog_of(cluster).cloned());

@@ -1,6 +1,6 @@
-//! The TLS settings of `mqadmin`. They use the same `tls.*` keys as a server's configuration. A key is looked up
-//! first in the options, then in the file of `--tls-config`, and last in the environment. The saved context is used
-//! instead of the file if no file is given.
+//! The TLS settings of `mqadmin`, which use the same `tls.*` keys as a server's configuration. A key is looked up first
+//! in the options, then in the file of `--tls-config`, and last in the environment. If no file is given, the saved
+//! context takes its place.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -92,8 +92,8 @@ impl TlsKeys {
                 .cloned()
                 .or_else(|| std::env::var(environment_name(key)).ok())
         };
-        // In test mode a server generates its own certificate. As for servers, that mode is the default unless a
-        // certificate is configured.
+        // In test mode a server generates its own certificate. As in a server's configuration, test mode is the default
+        // unless a certificate is configured.
         configured(key).or_else(|| {
             (key == "tls.test.mode.enable")
                 .then(|| configured("tls.server.certPath").is_none().to_string())

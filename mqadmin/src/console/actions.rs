@@ -167,7 +167,7 @@ async fn preview_effect(action: &Action, site: &Site, fields: &Fields) -> Result
                     fields.get("queues")
                 )));
             }
-            // Fail if the cluster does not exist.
+            // Called only to fail if the cluster does not exist.
             site.cx.list_brokers(Some(fields.get("cluster"))).await?;
             if admin.topics().await?.iter().any(|known| known == topic) {
                 return Err(Failure::Usage(format!(
@@ -183,7 +183,7 @@ async fn preview_effect(action: &Action, site: &Site, fields: &Fields) -> Result
             })
         }
         Kind::Send => {
-            // Fail if the topic does not exist.
+            // Called only to fail if the topic does not exist.
             admin.topic_route(topic).await?;
             let groups = admin.groups_of_topic(topic).await.unwrap_or_default();
             Ok(html! {
@@ -207,7 +207,7 @@ async fn preview_effect(action: &Action, site: &Site, fields: &Fields) -> Result
             })
         }
         Kind::Skip => {
-            // Skipping is a reset to the time -1, which means after the last message.
+            // The time -1 means after the last message.
             let skipped = reset_effect(site, group, topic, -1).await?.skipped;
             Ok(html! {
                 p {
@@ -291,7 +291,6 @@ async fn reset_effect(
         target,
     ) in queues.iter().zip(targets)
     {
-        // A negative consumer offset counts as 0. Moving back redelivers messages, and moving forward skips them.
         let delta = target?.saturating_sub((*consumer_offset).max(0));
         let sum = if delta < 0 {
             &mut effect.redelivered

@@ -108,8 +108,8 @@ async fn letters_page(site: &Site, group: &str, fields: &Fields) -> Result<Page,
         Ok(selection) => selection,
         Err(failure) => return Ok(Page::failed_form(PATH, &failure, form)),
     };
-    // Note the time before reading. The buttons "Send all again" and "Discard all" then leave out letters that arrive
-    // later.
+    // Note the time before reading, so that the buttons "Send all again" and "Discard all" leave out letters that
+    // arrive later.
     let now = format!("{:.3}", Timestamp::now());
     let dead_letters = DeadLetters::fetch(cx, group).await?;
     let last_page = (MAX_LISTED_LETTERS / ROWS_PER_PAGE) as i64;

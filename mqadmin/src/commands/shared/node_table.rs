@@ -1,5 +1,4 @@
-//! Renders the cluster summary and the table of nodes for `cluster health`, `cluster describe` and `broker list`. A
-//! node is one broker process.
+//! Renders the cluster summary and the table of nodes.
 
 use serde_json::Value;
 
@@ -11,7 +10,6 @@ fn cell_or_dash(value: impl Into<Value>, text: Option<String>) -> Cell {
     formatted_cell(value, text.unwrap_or_else(|| "-".to_owned()))
 }
 
-/// A column without a heading appears only in JSON, and one without a key only on the screen.
 fn columns<'n>(state: &ClusterState) -> Vec<Column<&'n Node>> {
     let (name_heading, set_heading) = match state.layout {
         Layout::Nodes if state.sets.len() > 1 => ("#Node", "#Set"),
@@ -65,7 +63,6 @@ pub(crate) fn text_report(state: &ClusterState) -> Report {
     report.line("").screen_columns(
         &nodes,
         &columns(state),
-        // A narrow terminal may drop these columns.
         &["#Version", "#Out/s", "#In/s", "#Address"],
     )
 }

@@ -39,7 +39,7 @@ where
     }
 }
 
-/// The final report after all rounds are printed. It holds only the number of incomplete rounds, if there were any.
+/// The final report, after all rounds are printed.
 pub(crate) fn after_rounds(incomplete_rounds: u64) -> Report {
     let rounds = text::count_as(incomplete_rounds, "round was", "rounds were");
     Report::already_printed()

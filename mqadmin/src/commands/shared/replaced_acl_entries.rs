@@ -17,8 +17,7 @@ struct Key {
     resource: String,
 }
 
-/// Returns a warning for each existing entry that an entry of `added` replaces and changes. `existing` is the result of
-/// reading the current policies.
+/// Returns a warning for each existing entry that `added` replaces with a different one.
 pub(crate) fn replacement_warnings(
     existing: Result<Vec<AclInfo>, Error>,
     added: &[AclInfo],

@@ -38,7 +38,7 @@ async fn top(cx: &Context, args: &TopArgs) -> Outcome {
     let names = cx.admin.topics().await?;
     let (totals, set_forecasts) = tokio::join!(totals(cx, &names), forecasts(cx));
     let (totals, failures) = totals?;
-    // After a failure the totals are incomplete, and the missing bytes would count as unlisted.
+    // After a failure the totals are incomplete, so skip this estimate: the missing bytes would count as unlisted.
     let unlisted_bytes = failures
         .is_empty()
         .then(|| unlisted_bytes(&totals, &set_forecasts))
@@ -55,7 +55,6 @@ async fn top(cx: &Context, args: &TopArgs) -> Outcome {
         ("#Size", "estimatedBytes", |(_, total)| {
             formatted_cell(total.bytes, total.size_text())
         }),
-        // Without a heading, the column appears only in JSON.
         ("", "estimatedRemovedBytes", |(_, total)| {
             plain_cell(total.purged_bytes)
         }),
@@ -96,7 +95,6 @@ async fn top(cx: &Context, args: &TopArgs) -> Outcome {
         "estimatedUnlistedBytes": unlisted_bytes,
         "disks": disks,
     }))
-    // A narrow terminal may drop the listed column.
     .screen_columns(&rows, columns, &["#In/s"])
     .line("")
     .line(note)
@@ -122,8 +120,7 @@ fn unlisted_bytes(totals: &BTreeMap<String, TopicTotal>, sets: &[SetForecast]) -
     Some(if unlisted > listed / 10 { unlisted } else { 0 })
 }
 
-/// `topicList` with stats. If the output is not a terminal, the table omits sizes and lag times (the JSON has them),
-/// and ordering by size falls back to the message count.
+/// `topicList` with stats.
 pub(crate) async fn list_topics(cx: &Context, names: &[String], order: Order) -> Outcome {
     cx.record_all_unreached_sets(Needs::AnyMember).await?;
     // The whole query may take an hour. It needs no tighter limit, because each request has its own timeout.
