@@ -42,7 +42,7 @@ fn names_in_any_set<'s, T: 's>(
     sets.iter().flat_map(|set| table(set).keys()).collect()
 }
 
-/// Returns the settings that are equal in all `copies`, one from each set. Warns about each setting that differs.
+/// `copies` has one item from each set. Warns about each setting that differs between them.
 fn common_settings(
     cx: &Context,
     subject: &str,
@@ -121,9 +121,9 @@ async fn topics_section(cx: &Context, sets: &[SetState]) -> Result<Section, Fail
             settings.remove("writeQueueNums");
             settings.insert("queues".to_owned(), queues);
         }
-        // An ordered topic has an order configuration, which lists its queue count at each set. The file can only say
-        // `order: true`, and `apply` then builds the configuration from the write queues. So export the flag only if
-        // that would reproduce the current configuration.
+        // The file cannot hold an order configuration. It can only say `order: true`, and `apply` then builds the
+        // configuration from the write queues. So export the flag only if that would reproduce the current
+        // configuration.
         if let Some(order) = order? {
             if order
                 == with_queues(

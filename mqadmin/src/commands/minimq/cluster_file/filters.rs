@@ -86,8 +86,8 @@ pub(super) async fn plan(
             continue;
         };
         let mut desired = with_current_settings(sets, group, topic, &from_file);
-        // An expression has no module or version, and travels in the attachment's parameters. Validate it only if it is
-        // new.
+        // An expression has no module or version, and is stored in the attachment's parameters. Validate it only if it
+        // is new.
         if let Some(expression) = from_file.expression() {
             let mut existing = sets.iter().filter_map(|set| set.attachment(group, topic));
             if !existing.any(|before| before.expression() == Some(expression)) {
@@ -200,8 +200,7 @@ impl Planner<'_> {
         }
     }
 
-    /// Plans to deploy a module that the file gives. Returns `None`, with an error in the plan, if the module cannot be
-    /// loaded or is invalid.
+    /// Returns `None`, with an error in the plan, if the module cannot be loaded or is invalid.
     fn plan_module_in_file(
         &mut self,
         path: &[&str],
@@ -265,7 +264,7 @@ impl Planner<'_> {
         desired
     }
 
-    /// Returns the highest version number that stands for this module and, at every set, for no other. If there is
+    /// Returns the highest version number that refers to this module at every set that has the number. If there is
     /// none, returns the next unused number.
     fn version_number_for(&self, name: &str, hash: &str) -> i32 {
         let all = self
@@ -295,8 +294,8 @@ impl Planner<'_> {
         entry: &Attachment,
         version: FilterVersion,
     ) {
-        // One module may be deployed under several version numbers, say 2 and 5, and `version` is then 5. If the group
-        // uses 2 at every set, it has the right module already, so it keeps that number.
+        // One module may be deployed under several version numbers, say 2 and 5, and `version` is then 5. A group that
+        // uses 2 at every set already has the right module, so it stays at 2.
         let is_current = |set: &SetState| {
             set.attachment(&after.group, &after.topic)
                 .is_some_and(|attached| {

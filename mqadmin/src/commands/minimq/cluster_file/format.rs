@@ -57,7 +57,7 @@ pub(super) struct Group {
     /// The broker sets that have the group.
     pub(super) sets: Option<BTreeSet<String>>,
     pub(super) attributes: Attributes,
-    /// The filters attached to this group, by topic.
+    /// By topic.
     pub(super) filters: BTreeMap<String, Attachment>,
 }
 

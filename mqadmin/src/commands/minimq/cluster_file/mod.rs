@@ -84,8 +84,6 @@ struct ApplyArgs {
 
 async fn export(cx: &Context, cluster: &ClusterArgs) -> Outcome {
     let mut state = state::read(cx, cluster.name.as_deref(), None).await?;
-    // A topic that has moved to other sets stays at its old set until its messages are consumed. The exported file
-    // should name only the new sets.
     state.forget_leaving_topics();
     let document = export::document(cx, &state.sets).await?;
     let text = serde_yaml_ng::to_string(&document)

@@ -64,9 +64,8 @@ impl<'c> Step<'c> {
     }
 }
 
-/// Groups the changes of broker sets into lists of steps, keyed by a master's address. Each list is sent in order. All
-/// changes of the catalog share the proposer's list, to keep their order. The key only names the list: each step goes
-/// to its own `Step::addr`.
+/// Groups the changes of broker sets into lists of steps, one list for each master. All changes of the catalog share
+/// the proposer's list, to keep their order. A step goes to its own `Step::addr`, which may differ from the list's key.
 fn steps_by_master(plan: &Plan) -> BTreeMap<&str, Vec<Step<'_>>> {
     let mut by_master = BTreeMap::<&str, Vec<Step<'_>>>::new();
     let mut step_index_by_change = BTreeMap::new();
@@ -78,7 +77,7 @@ fn steps_by_master(plan: &Plan) -> BTreeMap<&str, Vec<Step<'_>>> {
             Request::Topic(topic) => Some(topic),
             _ => None,
         };
-        // System, retry and dead-letter topics have no placements: each set changes them itself.
+        // System, retry and dead-letter topics have no placements, so each set changes them itself.
         let Some(catalog) = plan
             .catalog
             .as_ref()
@@ -124,7 +123,7 @@ pub(super) async fn send<'c>(cx: &Context, plan: &'c Plan) -> SendOutcome<'c> {
     }
     if let Some(catalog) = plan.catalog.as_ref().filter(|_| !sent.applied.is_empty()) {
         // `ChangedEntries` is empty, so the wait does not report entries that a master has failed to apply. `apply`
-        // finds those when it compares the cluster with the file again.
+        // finds such entries when it compares the cluster with the file again.
         sent.failures.extend(
             wait_until_applied(
                 cx,
@@ -161,7 +160,7 @@ pub(super) async fn send<'c>(cx: &Context, plan: &'c Plan) -> SendOutcome<'c> {
     sent
 }
 
-/// Waits until the new topics have routes. A broker registers a topic only after it has answered the request.
+/// A broker registers a new topic only after it has answered the request that creates it.
 async fn wait_for_routes(cx: &Context, done: &[&Change]) {
     // The catalog also takes changes for a set that is down. Such a set has an empty address, and registers nothing.
     let at_running_sets = done.iter().filter(|change| {
@@ -194,8 +193,7 @@ impl<'c> SendOutcome<'c> {
         self.applied.extend(&step.merged_changes);
     }
 
-    /// Sends the steps, batching neighbours with the same kind of request and the same sets. Stops at the first
-    /// failure.
+    /// Batches adjacent steps that have the same kind of request and the same sets. Stops at the first failure.
     async fn send_in_order(&mut self, cx: &Context, steps: &[Step<'c>]) {
         let kinds = steps.chunk_by(|a, b| {
             discriminant(&a.change.request) == discriminant(&b.change.request) && a.sets == b.sets
@@ -224,7 +222,7 @@ impl<'c> SendOutcome<'c> {
     }
 }
 
-/// One request for all these steps. `None` unless they change topics or groups.
+/// `None` unless the steps change topics or groups.
 fn batch_request(batch: &[Step<'_>]) -> Option<Command> {
     let mut topics = Vec::new();
     let mut groups = Vec::new();

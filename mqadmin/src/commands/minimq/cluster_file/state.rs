@@ -64,8 +64,8 @@ impl ClusterState {
             && self.sets.iter().any(|other| write_queues(other) > Some(0))
     }
 
-    /// Removes each topic from the sets that it is leaving. Its queues there are only being drained, so an export must
-    /// not describe them.
+    /// Removes each topic from the sets that it is leaving. Its queues there only remain until their messages are
+    /// consumed, so an export must not describe them.
     pub(super) fn forget_leaving_topics(&mut self) {
         for index in 0..self.sets.len() {
             let mut topics = self.sets[index].topics.clone();
@@ -136,8 +136,8 @@ impl SetState {
     }
 }
 
-/// Reads the cluster's state: all of it for `export`, which has no `file`. For `diff` and `apply`, it reads only the
-/// kinds of resources that `file` needs, because the account may lack the rights for the others.
+/// Without `file`, as for `export`, reads the whole state. Otherwise reads only the kinds of resources that `file`
+/// needs, because the account may lack the rights for the other kinds.
 pub(super) async fn read(
     cx: &Context,
     cluster: Option<&str>,
@@ -155,8 +155,8 @@ pub(super) async fn read(
                 .get(&master.broker_name)
                 .is_some_and(|set| set.state.is_some() && !set.is_retired())
         });
-        // A set that follows the catalog may be down: its topics are read from the catalog, and it gets the changes
-        // later. So do not count it as unreached.
+        // Do not count a set of the catalog as unreached if it is down. Its topics are read from the catalog, and it
+        // gets the changes later.
         if file.is_some() {
             cx.reach.forget(catalog.sets.keys());
         }

@@ -48,8 +48,8 @@ pub(super) async fn plan(
         None => set.master.addr.clone(),
     };
     let mut chosen = chosen_sets(plan, state, name, entry);
-    // A file that names no sets normally means all of them. But if the catalog has the topic on only some sets, it
-    // stays on those: adding sets could undo an operator's resize, or map message keys to other queues.
+    // A file that names no sets normally means all of them. But if the catalog has the topic on only some sets, the
+    // topic stays on those sets. Adding sets could undo an operator's resize, or map message keys to other queues.
     if entry.sets.is_none()
         && existing_config.is_some()
         && chosen.iter().any(|set| !set.topics.contains_key(name))
@@ -75,8 +75,8 @@ pub(super) async fn plan(
                 .unwrap_or_else(|| new_topic(name).into()),
         );
         check_retention(plan, set, name, &after);
-        // If the topic is leaving this set, do not give it write queues here again, unless the file names the set
-        // explicitly and the set is active.
+        // If the topic is leaving this set, do not give it write queues here again, unless the file names the set and
+        // the set is active.
         let is_explicitly_requested = entry.sets.is_some() && state.is_active(set);
         if let Some(before) =
             before.filter(|_| !is_explicitly_requested && state.is_topic_leaving(set, name))
@@ -169,7 +169,8 @@ fn chosen_sets<'s>(
     entry: &Topic,
 ) -> Vec<&'s SetState> {
     let path = ["topics", name, "sets"];
-    // The catalog manages topics with placements, so they can change while a set is down. Others need the set's master.
+    // The catalog manages topics with placements, so they can change while a set is down. Other topics need the set's
+    // master.
     let takes_topic = |set: &&SetState| match has_placements(name) {
         true => state.is_active(set) || set.topics.contains_key(name),
         false => !set.is_down(),
