@@ -1,4 +1,4 @@
-//! Prints progress messages while the user waits for a large WebAssembly filter module to compile.
+//! Prints progress messages while a large filter module compiles.
 
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
@@ -16,7 +16,7 @@ const MESSAGE_INTERVAL: Duration = Duration::from_secs(5);
 /// Prints progress to standard error until dropped. Uses its own thread, because a compilation in this process blocks
 /// the async runtime.
 pub(super) struct CompileProgress {
-    /// Nothing is ever sent. Dropping the sender closes the channel, which stops the thread.
+    /// Dropping the sender closes the channel, which stops the thread.
     _stop_on_drop: mpsc::Sender<()>,
 }
 

@@ -1,5 +1,5 @@
-//! `mqadmin configCheck`. Given a file, has the matching server program validate it (`-t`). Without a file, compares
-//! the settings of the running brokers and reports inconsistencies.
+//! `mqadmin configCheck`. Given a file, it runs the matching server program with `-t` to validate the file. Otherwise
+//! it compares the settings of the running brokers, and reports inconsistencies.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

@@ -245,8 +245,8 @@ async fn consume(cx: &Context, args: &ConsumeArgs) -> Outcome {
     consume_as_group(cx, args, group, &selection, output).await
 }
 
-/// Whether a group has ever had retries or dead letters (a replay turns those into retries). If it has not, subscribing
-/// to its retry topic would only leave it with offsets in an unused topic.
+/// Whether a group has ever had retries, or dead letters that a replay could turn into retries. If not, subscribing to
+/// its retry topic would only leave the group with offsets in an unused topic.
 async fn has_failed_messages(cx: &Context, group: &str) -> bool {
     for topic in [name::dlq_topic(group), name::retry_topic(group)] {
         if let Ok(route) = cx.admin.topic_route(&topic).await {

@@ -1,5 +1,5 @@
-//! The commands that list, show, replay and discard a consumer group's dead letters. They see only the letters that the
-//! brokers have not recorded as handled.
+//! The commands that list, show, replay and discard a consumer group's dead letters. They see only the letters that are
+//! not yet handled.
 
 use clap::Args;
 use minimq_client::Delivery;
@@ -259,8 +259,8 @@ pub(crate) async fn replay_or_discard(
         DeadLetterAction::Replay => format!("Dead letters sent to group {group} again: {count}"),
         DeadLetterAction::Discard => format!("Dead letters of group {group} discarded: {count}"),
     };
-    // If the group has no member online, replayed messages wait, and the user is told so. The query for the group's
-    // connections fails in that case.
+    // Tell the user if the replayed messages must wait because the group has no member online. The query for the
+    // group's connections fails in that case.
     let is_waiting = handling == DeadLetterAction::Replay
         && count > 0
         && cx.admin.consumer_connections(group, None).await.is_err();

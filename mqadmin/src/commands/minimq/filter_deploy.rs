@@ -1,7 +1,7 @@
 //! The commands that deploy and attach filters.
 //!
-//! These commands need every broker set. They report a set without a running member as unreached. The client's answers
-//! list as `missed` the sets at which a request has failed.
+//! These commands need every broker set. They report a set without a running member as unreached. The sets at which a
+//! request has failed are in the field `missed` of the client's answer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
@@ -199,11 +199,11 @@ fn on_error(text: &str) -> Result<&'static str, WrongValue> {
     found.ok_or_else(|| WrongValue(format!("is one of {}, not {text:?}", known.join(", "))))
 }
 
-/// Waits until the change has spread through the catalog, if there is one, and reports it. `remedy` is printed for each
-/// broker that missed the change.
+/// Waits until the change has spread through the catalog, if there is one, and reports the change. `remedy` is printed
+/// for each broker that missed it.
 ///
-/// A broker that has been down for long causes no error, because the name servers have forgotten it. So the report also
-/// names the brokers that have the change, and the operator can notice that one is absent.
+/// A broker that has been down for a long time causes no error, because the name servers have forgotten it. So the
+/// report also names the brokers that have the change, which lets the operator notice that one is absent.
 async fn wait_and_report_change(
     cx: &Context,
     mut change: FilterChange,
@@ -218,7 +218,7 @@ async fn wait_and_report_change(
         .unwrap_or_default()
     {
         if let Some(master) = change.done.iter().find_map(|set| catalog.master_of(set)) {
-            // Do not report a broker set of this catalog that was merely unreachable: it gets the change from the
+            // Do not report a set of this catalog that was merely unreachable, because it gets the change from the
             // catalog. An error with a response code is a refusal, and is still reported.
             change
                 .missed
@@ -306,7 +306,7 @@ fn requested_attachment(args: &FilterAttachArgs) -> Result<FilterAttachment, Fai
 async fn attach(cx: &Context, args: &FilterAttachArgs) -> Outcome {
     let (group, topic) = (&args.group, &args.topic);
     let mut attachment = requested_attachment(args)?;
-    // A mistyped topic would leave the group without its filter.
+    // Check that the topic exists, because a mistyped name would leave the group without its filter.
     cx.admin.topic_route(topic).await?;
     cx.record_all_unreached_sets(Needs::AnyMember).await?;
     let deployed = cx.admin.deployed_filters().await?;
@@ -370,7 +370,7 @@ async fn attach(cx: &Context, args: &FilterAttachArgs) -> Outcome {
         }
         json
     })
-    // A dry run prints the requests instead of the report's lines, so there the remarks are added as warnings.
+    // A dry run prints the requests instead of the report's lines, so it shows the remarks as warnings.
     .with_warnings(remarks.iter().filter(|_| cx.dry_run).cloned())
     .lines(remarks))
 }
@@ -544,9 +544,9 @@ async fn list_attachments(cx: &Context, args: &FilterAttachmentsArgs) -> Outcome
     let mut rows = attachments(&deployed);
     if let Some(group) = args.group.as_deref() {
         rows.retain(|row| row.totals.attachment.group == group);
-        // The list may be empty only because brokers hide the groups that our account may not see. So send one request
-        // that names the group. If the group is hidden, the broker refuses that request, and the user gets an error
-        // instead of an empty list.
+        // The list may be empty because brokers hide the groups that our account may not see. To find out, send a
+        // request that names the group. If the group is hidden, the broker refuses, and the user gets an error instead
+        // of an empty list.
         if rows.is_empty()
             && let Some(broker) = deployed.brokers.first()
         {

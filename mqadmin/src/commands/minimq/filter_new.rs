@@ -186,8 +186,7 @@ impl Template {
         }
     }
 
-    /// A Rust project. `extra_dependency` is a line for its manifest (or empty), which replaces the placeholder
-    /// `PARSER`.
+    /// `extra_dependency` is a line for the project's manifest, or empty.
     fn rust(name: &str, filter_source: &str, extra_dependency: &str) -> Self {
         let versioned = |manifest: &str| manifest.replace("VERSION", env!("CARGO_PKG_VERSION"));
         let target = "wasm32-unknown-unknown";

@@ -1,7 +1,4 @@
 //! `filterList` and `filterPush`, which talk directly to filter servers.
-//!
-//! A consumer or `filterPush` *uploads* a filter directly to a filter server. A deployed filter, in contrast, reaches
-//! the server through the brokers.
 
 use clap::Args;
 use minimq_client::admin::ClusterFilters;
@@ -140,8 +137,8 @@ async fn list(cx: &Context, args: &FilterListArgs) -> Outcome {
         .with_failures(failures))
 }
 
-/// Adds the filters that are attached at the broker but idle. A filter server reports only those that it has run
-/// recently.
+/// A filter server reports only the deployed filters that it has run recently. This adds the others that are attached
+/// at the broker.
 fn add_idle_filters(filters: &mut Vec<FilterStats>, deployed: &ClusterFilters, broker_name: &str) {
     let brokers = deployed
         .brokers

@@ -63,7 +63,7 @@ fn plan_user(
                 password_variable.map_or("this key", String::as_str)
             ),
         ),
-        // The user exists, but the broker has withheld its password, as it does from callers that are not Super users.
+        // The broker withholds passwords from callers that are not Super users.
         (Some(before), Some(_)) if before.password.is_none() => {
             plan.add_error(&path, "only a Super user can compare passwords")
         }
@@ -79,7 +79,7 @@ fn plan_user(
     let mut after = scratch_users.get(name).ok()??;
     let mut old = before.map(user_settings);
     let mut new = user_settings(&after);
-    // `after` has no password. Add it only if it changes, and show placeholders for it in the diff.
+    // `after` has no password. Add the password only if it changes, and show placeholders for it in the diff.
     if before.is_none_or(|before| before.password != user.password) {
         after.password.clone_from(&user.password);
         if let Some(old) = &mut old {
