@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 use std::fmt::Write;
 
-/// True for Unicode line separators, bidirectional text controls, and all control characters except tab.
+/// The ranges are Unicode's line separators and bidirectional text controls.
 fn needs_escape(character: char) -> bool {
     character.is_control() && character != '\t'
         || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')

@@ -1,5 +1,5 @@
-//! Configuration keys and command-line options of the gRPC proxy. They are in this shared crate because a broker can
-//! run an embedded proxy, and so needs the same keys and options.
+//! Configuration keys and command-line options of the gRPC proxy. They are in this crate because a broker can embed a
+//! proxy.
 
 use std::ffi::OsString;
 use std::net::IpAddr;

@@ -13,7 +13,7 @@ use tokio::net::TcpStream;
 pub use crate::compat::Entrance;
 use crate::unidentified::{EvictionToken, UnidentifiedConnections};
 
-/// The maximum size of a request's head in bytes, and the maximum number of its headers.
+/// The maximum size of a request's head, in bytes.
 const MAX_HEAD: usize = 64 * 1024;
 const MAX_HEADERS: usize = 100;
 /// How many bytes of an invalid or oversized request are still read and discarded. A browser shows the refusal only
@@ -211,8 +211,9 @@ impl HttpAcceptor {
         A: FnOnce(Request) -> F,
     {
         let (tls, eviction) = (self.tls.clone(), self.awaiting_request.add());
-        // The acceptor evicts this connection by cancelling the token, which ends the future below. It can do so only
-        // while the `Arc` in `eviction` lives. `cancellation` is cloned from inside the `Arc`, so it does not count.
+        // The acceptor evicts this connection by cancelling the token, which ends the future below. It holds the token
+        // weakly, so it can evict only while `eviction` lives. `cancellation` is a clone of the token and not of its
+        // `Arc`, so it does not keep the connection evictable.
         let cancellation = (*eviction).clone();
         let exchange = async move {
             let stream = match tls {
@@ -265,8 +266,8 @@ where
         None => return Ok(()),
         Some(read) => read,
     };
-    // For a valid request, `then_some` drops `eviction`, so the acceptor can no longer evict the connection. A refused
-    // request keeps it, and can still be evicted while its input is drained.
+    // For a valid request, `then_some` drops `eviction`, so the acceptor can no longer evict the connection. After a
+    // refusal, the connection stays evictable while its input is drained.
     let _evictable_while_draining = request_or_refusal.is_err().then_some(eviction);
     let is_refused = request_or_refusal.is_err();
     let with_body = request_or_refusal
@@ -301,8 +302,8 @@ where
     Ok(())
 }
 
-/// Reads a complete request. Returns `Some(Err(response))` for an invalid request, and `None` if the client closed the
-/// connection first.
+/// Returns `Some(Err(response))` for an invalid request, and `None` if the client closed the connection before the
+/// request was complete.
 async fn read_request(
     stream: &mut Stream,
     max_body: usize,

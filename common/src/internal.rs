@@ -1,5 +1,4 @@
-//! Utilities that this crate exports only for mini-MQ's other crates. They are not part of the stable API, and may
-//! change in any release.
+//! Utilities for mini-MQ's other crates. They are not part of the stable API, and may change in any release.
 
 use std::fs::File;
 use std::io::{self, ErrorKind};

@@ -1,4 +1,4 @@
-//! Raises the operating system's limit on the number of files that this process may open.
+//! The limit on the number of files that this process may open.
 
 use std::io;
 

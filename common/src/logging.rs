@@ -59,8 +59,7 @@ crate::config! {
     }
 }
 
-/// A validated value of the key `logLevel`: a level, and optionally levels for single modules, as in
-/// `info,minimq_store=debug`.
+/// A validated value of the key `logLevel`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogFilter(String);
 
@@ -122,8 +121,8 @@ pub enum LoggingError {
 pub struct Logging {
     filter: reload::Handle<EnvFilter, Registry>,
     dropped: ErrorCounter,
-    /// Dropping this guard logs the last counts of suppressed lines (module `repeats`). It is declared before
-    /// `_worker`, so that the writer thread still runs then.
+    /// Declared before `_worker`, so that the writer thread still runs when this guard logs the last counts of
+    /// suppressed lines.
     _final_counts: Option<repeats::FinalCounts>,
     _worker: WorkerGuard,
 }
@@ -146,9 +145,9 @@ impl Logging {
     }
 }
 
-/// Builds the filter from `level` and two per-module defaults, which apply unless `level` names those modules. The
-/// audit log stays at `info`. The Raft library openraft is silenced, because it writes a line for each request that
-/// fails to reach a name server. The name server itself logs the important Raft events.
+/// Adds two defaults, which apply unless `level` names their modules. The audit log stays at `info`. The Raft library
+/// openraft is silenced, because it writes a line for each request that fails to reach a name server. The name server
+/// itself logs the important Raft events.
 fn build_filter(level: &LogFilter) -> Result<EnvFilter, ParseError> {
     EnvFilter::try_new(format!("openraft=off,audit=info,{}", level.0))
 }

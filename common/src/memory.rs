@@ -1,5 +1,4 @@
-//! The memory limit of this process, and a process's resident memory as the kernel reports it. Anonymous pages (heap
-//! and stacks) and pages of mapped files are counted separately.
+//! The memory limit of this process, and a process's resident memory as the kernel reports it.
 
 use std::fmt::Display;
 use std::io;
@@ -22,8 +21,8 @@ pub fn at_most(preferred: usize, divisor: u64) -> usize {
 }
 
 /// The lowest memory limit of the cgroups in `groups` (the text of `/proc/self/cgroup`) and of their ancestors. Missing
-/// files are skipped: in a container, the process's own cgroup may be mounted as the root, so that the listed path does
-/// not exist.
+/// files are skipped, because a container may mount the process's own cgroup as the root, and the listed path does not
+/// exist then.
 fn cgroup_limit(groups: &str, mounts: &Path) -> Option<u64> {
     let files = groups.lines().filter_map(|line| {
         // A line is `ID:CONTROLLERS:PATH`. The controllers are empty for cgroup v2, and listed for v1.

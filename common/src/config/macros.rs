@@ -113,7 +113,7 @@ macro_rules! config {
     };
 }
 
-/// Helper of `config!`: applies one flag to a `Key` declaration.
+/// Applies one flag of `config!` to a `Key` declaration.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __config_flag {
@@ -150,7 +150,7 @@ macro_rules! __config_flag {
     };
 }
 
-/// Helper of `config!`: expands to the check of a `range` flag, and to nothing for other flags.
+/// Expands to the check of a `range` flag, and to nothing for other flags.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __config_range {
@@ -160,7 +160,7 @@ macro_rules! __config_range {
     ($value:ident, $flag:ident $(($($arg:tt)*))?) => {};
 }
 
-/// Helper of `config!`: recomputes a `derived` field unless its key was set. Expands to nothing for other flags.
+/// Recomputes a `derived` field unless its key was set. Expands to nothing for other flags.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __config_derive {

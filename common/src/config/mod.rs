@@ -2,9 +2,10 @@
 //! declaration, the macro generates the struct, the parser, the listing of all keys (option `-p`) and the rules for
 //! changes at run time.
 //!
-//! Values come from these sources, and later ones override earlier ones: the declared default, the properties file of
-//! `-c`, the environment (`MINIMQ_` and the key in upper case, with `_` for other characters: `MINIMQ_LISTENPORT`,
-//! `MINIMQ_TLS_SERVER_MODE`), and `--set key=value` or options that set a key.
+//! In order of increasing precedence, values come from the declared default, the properties file of `-c`, the
+//! environment, and the command line (`--set key=value`, or an option that sets a key). A key's environment variable is
+//! `MINIMQ_` and the key in upper case, with `_` for punctuation, as in `MINIMQ_LISTENPORT` and
+//! `MINIMQ_TLS_SERVER_MODE`.
 //!
 //! An unknown key in the file or on the command line causes a warning, but is kept and appears in listings. Unknown
 //! environment variables are ignored silently, because different servers on one machine share the environment. A key
@@ -95,7 +96,7 @@ pub struct Key {
     pub important: bool,
     /// Whether its value is hidden.
     pub secret: bool,
-    /// Set for a RocketMQ key that has no effect in mini-MQ, with the reason.
+    /// Why the key has no effect, if it is a RocketMQ key that mini-MQ ignores.
     pub ignored: Option<&'static str>,
 }
 
@@ -115,7 +116,7 @@ impl Key {
         }
     }
 
-    /// Whether `name` is the key or one of its other names.
+    /// Whether `name` is the key's name or one of its aliases.
     #[must_use]
     pub fn is(&self, name: &str) -> bool {
         self.name == name || self.aliases.contains(&name)
@@ -129,7 +130,6 @@ pub trait Section: Default + Clone + Send + Sync + 'static {
     fn keys(visit: &mut dyn FnMut(&'static Key));
 
     /// Sets the key `name` (not an alias) in every section that declares it. Returns false if no section does.
-    /// `reading` tells whether the value comes from startup or from a change at run time.
     ///
     /// # Errors
     /// A description of the expected value, as in "a number from 1 to 65535".
@@ -140,13 +140,12 @@ pub trait Section: Default + Clone + Send + Sync + 'static {
     #[doc(hidden)]
     fn show(&self, visit: &mut dyn FnMut(&'static Key, Option<String>));
 
-    /// Computes the defaults that depend on other keys. `given` tells whether the user has set a key. Such a key keeps
-    /// its value.
+    /// Computes the defaults that depend on other keys. A key keeps its value if `given` says that the user has set it.
     #[doc(hidden)]
     fn derive(&mut self, given: &dyn Fn(&str) -> bool);
 }
 
-/// The declaration of a key, by its name or one of its other names.
+/// The declaration of a key, by its name or an alias.
 #[must_use]
 #[doc(hidden)]
 pub fn find_key<T: Section>(name: &str) -> Option<&'static Key> {

@@ -8,7 +8,7 @@ use super::{Key, Value};
 const MAX_EXPANSION_DEPTH: usize = 8;
 const DEFAULT_ACL_FILE: &str = "conf/plain_acl.yml";
 
-/// Whether the value of a key is a path, or a list of paths.
+/// Also true for a list of paths.
 pub(super) fn is_path(key: &Key) -> bool {
     key.ignored.is_none() && (key.expected == PathBuf::EXPECTED || key.name.contains("Path"))
 }
@@ -84,10 +84,10 @@ pub(super) fn exists_as_written(list: &str) -> bool {
         .any(|path| Path::new(path).exists())
 }
 
-/// Chooses the ACL file. `DEFAULT_ACL_FILE` in the working directory wins if it has any entries. Otherwise the file is
-/// sought under RocketMQ's home folder, then beside the configuration file.
+/// Looks for the ACL file under RocketMQ's home folder, then beside the configuration file.
 ///
-/// Returns `None` if the default wins or nothing is found. The server then uses the default.
+/// Returns `None` if nothing is found, or if `DEFAULT_ACL_FILE` in the working directory has entries. The server then
+/// uses that default.
 pub(super) fn find_acl_file(
     rocketmq_home: Option<String>,
     config_file: Option<&Path>,

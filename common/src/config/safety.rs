@@ -17,8 +17,7 @@ const CHECKSUM_ADVICE: &str = "only bodies have a checksum; checkCRCOnRecover=tr
 const STORE_FORMAT_ADVICE: &str = "mini-MQ keeps the files of RocketMQ 4.x; start it with an empty store, or as a \
     slave of this broker";
 
-/// RocketMQ's keys for features that mini-MQ lacks or configures differently. Each row has a key, its harmless values,
-/// and advice on what to use instead.
+/// Each row has a RocketMQ key, its harmless values, and advice on what to use instead.
 const UNSUPPORTED_KEYS: &[(&str, &[&str], &str)] = &[
     ("enableDLegerCommitLog", &["false"], ELECTION_ADVICE),
     ("enableSlaveActingMaster", &["false"], ELECTION_ADVICE),
@@ -74,8 +73,7 @@ const SAFETY_CRITICAL_KEYS: &[&str] = &[
     "tls.server.need.client.auth",
 ];
 
-/// Decides whether an unknown or ignored key must stop the startup. Returns the text that follows "expected" in the
-/// error, or `None` if a warning is enough.
+/// The text that follows "expected" in the error for an unknown or ignored key. `None` if a warning is enough.
 pub(super) fn rejection_reason(key: &str, value: &str) -> Option<String> {
     // Catch a security setting that ended up in the value: the line `export aclEnable=true` parses as the key `export`
     // with the value `aclEnable=true`.
@@ -84,7 +82,7 @@ pub(super) fn rejection_reason(key: &str, value: &str) -> Option<String> {
             "{embedded_key} at the beginning of a line of its own"
         ));
     }
-    // This is the fallback: the rules below take precedence, because they are more specific.
+    // This is only the fallback, because the rules below are more specific.
     let security_reason = security::rejection_reason(key, value).map(str::to_owned);
     let value = value.replace(' ', "");
     if value.is_empty() {
@@ -106,8 +104,8 @@ pub(super) fn rejection_reason(key: &str, value: &str) -> Option<String> {
         let expected = harmless.first().unwrap_or(&"no value");
         return (!is_harmless).then(|| format!("{expected}: {advice}"));
     }
-    // Reject a misspelling of a safety-critical key. An exact match is skipped: such a key belongs to another kind of
-    // server, like `brokerRole` in a name server's file.
+    // An exact match is no misspelling: the key belongs to another kind of server, like `brokerRole` in a name server's
+    // file.
     most_similar(key, SAFETY_CRITICAL_KEYS.iter().copied())
         .filter(|intended| *intended != key && intended.len().abs_diff(key.len()) <= 1)
         .map(|intended| format!("the key to be spelt {intended}"))

@@ -67,7 +67,7 @@ const ACCESS_ADVICE: &str = "a key that this program reads. Brokers and filter s
 const TLS_ADVICE: &str = "a key that this program reads. TLS is set by tls.server.mode=enforcing, tls.server.certPath \
     and tls.server.keyPath, and towards other servers by tls.enable=true";
 
-/// If this unrecognized setting requests security, returns the advice for the error message.
+/// The advice for the error message, if this unrecognized setting requests security.
 pub(super) fn rejection_reason(key: &str, value: &str) -> Option<&'static str> {
     let words = split_words(key.strip_prefix("-D").unwrap_or(key));
     let has_word = |list: &[&str]| words.iter().any(|word| list.contains(&word.as_str()));

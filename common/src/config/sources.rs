@@ -121,7 +121,7 @@ impl Sources {
                 problems.push(problem(origin(), name, value, expected.to_owned()));
             }
         }
-        // Report a misplaced setting, unless the configuration gives the key that same value anyway.
+        // A misplaced setting is harmless if the configuration gives the key the same value anyway.
         for (origin, (key, value)) in misplaced_settings {
             if value_of(key).is_none_or(|set| set.trim() != value) {
                 problems.push(problem(
@@ -182,7 +182,7 @@ impl Sources {
         warnings
     }
 
-    /// All values that were set. Later ones override earlier ones.
+    /// All values that were set, in order of increasing precedence.
     pub(super) fn read_settings<T: Section>(
         &self,
         warnings: &mut Vec<Warning>,
@@ -272,9 +272,9 @@ const ENV_PREFIX: &str = "MINIMQ_";
 /// The environment variables whose options RocketMQ's start scripts pass to Java. RocketMQ's users set the `tls.` keys
 /// there, where mini-MQ does not apply them.
 const JAVA_OPTIONS: [&str; 2] = ["JAVA_OPT", "JAVA_OPT_EXT"];
-/// Values that turn a feature on. An unknown `MINIMQ_` variable counts as a request for security only if it has one of
-/// these values. Otherwise it may belong to another program. For example, Kubernetes sets `MINIMQ_SERVICE_PORT_TLS` for
-/// a service named `minimq`.
+/// An unknown `MINIMQ_` variable counts as a request for security only if it has one of these values. With another
+/// value, the variable may belong to another program. For example, Kubernetes sets `MINIMQ_SERVICE_PORT_TLS` for a
+/// service named `minimq`.
 const ENABLING_VALUES: [&str; 6] = ["true", "yes", "on", "1", "enforcing", "require"];
 /// Variables that look like misspelt keys, but cause no warning because `mqadmin` reads them.
 const CLIENT_VARIABLES: [&str; 2] = ["MINIMQ_ACCESS_KEY", "MINIMQ_SECRET_KEY"];

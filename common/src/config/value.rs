@@ -1,4 +1,4 @@
-//! The value types of configuration keys, and how each is parsed from text and formatted as text.
+//! The value types of configuration keys.
 
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -121,7 +121,7 @@ impl Value for PathBuf {
     }
 }
 
-/// An optional value. An empty text means "not set".
+/// An empty text means "not set".
 impl<T: Value> Value for Option<T> {
     const EXPECTED: &'static str = T::EXPECTED;
 

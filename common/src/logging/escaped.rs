@@ -38,7 +38,7 @@ where
         let mut line = String::new();
         self.0
             .format_event(context, Writer::new(&mut line), event)?;
-        // Unlike `escape_line`, `escape_lines` keeps line feeds, such as the one that ends the event.
+        // `escape_lines` keeps the line feed that ends the event.
         writer.write_str(&escape_lines(&line))
     }
 }

@@ -57,7 +57,7 @@ impl RepeatFilter {
         FinalCounts(self.clone())
     }
 
-    /// Records that a line has occurred. Returns true if the line should be logged, and false if it is only counted.
+    /// Returns true if the line should be logged, and false if it is only counted.
     fn record_occurrence(&self, metadata: &Metadata<'_>, text: String, now: Instant) -> bool {
         let level = *metadata.level();
         let max_variants = if level == Level::ERROR {
