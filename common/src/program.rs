@@ -15,7 +15,7 @@ use crate::properties_file::PropertiesFile;
 use crate::shutdown::Stages;
 use crate::{limits, logging, ready};
 
-/// The extra time to close connections and stop threads, after the time allowed for in-flight requests has passed.
+/// The time to close connections and stop threads, on top of the time allowed for in-flight requests.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
 
 /// Options of every server program.
@@ -208,10 +208,9 @@ pub fn run<P: Parser>(
     let options = match P::try_parse_from(arguments) {
         Ok(options) => options,
         Err(error) => {
-            // If the message cannot be printed, nothing else can be done.
             let _ = error.print();
-            // clap reports `--help` and `--version` as errors for standard output. They exit with 0, and real errors
-            // with 1.
+            // clap reports `--help` and `--version` as errors that go to standard output. They exit with 0, and real
+            // errors with 1.
             return ExitCode::from(u8::from(error.use_stderr()));
         }
     };
@@ -257,8 +256,7 @@ pub fn block_on(
 }
 
 /// Awaits `stop`, a server's shutdown, for at most `drain` plus `SHUTDOWN_GRACE`. `stop` must wait up to `drain` for
-/// in-flight requests, and then close the remaining connections by force. Its result is the number of connections that
-/// it closed by force.
+/// in-flight requests, then close the remaining connections by force, and return their number.
 pub async fn close_connections(drain: Duration, stop: impl Future<Output = usize> + Send) {
     let stop = async {
         let cut_off = stop.await;

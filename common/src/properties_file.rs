@@ -3,7 +3,7 @@
 //!
 //! A file is read as UTF-8 if valid, and otherwise as ISO-8859-1. Unchanged lines are written back byte for byte.
 //! [`PropertiesFile::set`] writes ASCII with `\uXXXX`, which is the same in both encodings. A file in UTF-16 is written
-//! back in UTF-8. [`mod@crate::config`] defines the keys.
+//! back in UTF-8.
 
 use std::fmt::Write as _;
 
@@ -119,7 +119,6 @@ impl PropertiesFile {
         } = &self.lines[last]
             && old != value
         {
-            // Keep the key and separator as they were written, if they are on one line.
             let key_prefix = prefix_len.map_or_else(
                 || escaped_key_prefix(key, true),
                 |length| raw[..length].to_owned(),
@@ -150,8 +149,7 @@ impl PropertiesFile {
         for line in &self.lines {
             let (Line::Other(raw) | Line::Entry { raw, .. }) = line;
             if self.latin1 {
-                // In a file in ISO-8859-1, each char came from one byte or is ASCII written by `set`, so it fits into a
-                // byte.
+                // Each char either came from one byte of the file or is ASCII written by `set`, so it fits into a byte.
                 bytes.extend(raw.chars().map(|c| u8::try_from(c).unwrap_or(b'?')));
             } else {
                 bytes.extend_from_slice(raw.as_bytes());
@@ -182,7 +180,7 @@ impl PropertiesFile {
         self.lines.push(entry);
     }
 
-    /// `raw` must hold the escaped key and its separator. The value is appended to it.
+    /// `raw` must hold the escaped key and its separator.
     fn new_entry_line(&self, mut raw: String, key: &str, value: &str, line: usize) -> Line {
         let prefix_len = Some(raw.len());
         escape_value(&mut raw, value, true);

@@ -1,5 +1,4 @@
-//! Prints the line with which a server announces on standard output that it is ready. Scripts and tests wait for that
-//! line.
+//! The line on standard output with which a server announces that it is ready. Scripts and tests wait for it.
 
 use std::fmt::Display;
 use std::io::Write as _;

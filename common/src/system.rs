@@ -1,9 +1,9 @@
 //! Wrappers for Linux-only system calls, with portable fallbacks for other systems such as macOS. On Linux, a debug
 //! build uses the fallbacks if the environment variable `PORTABLE_CALLS` is set, so that tests cover them.
 //!
-//! fsync needs no wrapper: on macOS, `File::sync_data` and `File::sync_all` flush the drive's cache (`F_FULLFSYNC`).
-//! `msync`, which syncs a mapping, does not flush that cache. That does no harm: [`writes_in_place`] is false on macOS,
-//! so the message store writes and syncs through file handles there.
+//! fsync needs no wrapper, because on macOS `File::sync_data` and `File::sync_all` flush the drive's cache
+//! (`F_FULLFSYNC`). `msync` does not, but the store writes and syncs through file handles on macOS, where
+//! [`writes_in_place`] is false.
 #![cfg_attr(not(target_os = "linux"), allow(unused_variables))]
 
 use std::fs::File;
@@ -89,7 +89,7 @@ pub fn read_without_waiting(file: &File, buffer: &mut [u8], offset: u64) -> io::
             offset,
             ReadWriteFlags::NOWAIT,
         ) {
-            // Not every file system supports this.
+            // Not every file system supports `NOWAIT`.
             Err(Errno::AGAIN | Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) => {
                 Err(ErrorKind::WouldBlock.into())
             }
@@ -118,7 +118,6 @@ pub(crate) fn read_uncached(
         match open(path, flags, Mode::empty())
             .map(|direct| read_aligned(&direct.into(), buffer, offset))
         {
-            // Direct I/O is unavailable if the file cannot be opened for it, or if the read is rejected as invalid.
             Err(_) => Ok(None),
             Ok(Err(error)) if error.kind() == ErrorKind::InvalidInput => Ok(None),
             Ok(read) => read.map(Some),
@@ -163,7 +162,7 @@ pub fn expect_sequential_reads(file: &File) {
 pub fn sync_below(folder: &Path) -> io::Result<()> {
     on_linux!({ Ok(rustix::fs::syncfs(File::open(folder)?)?) });
     fsync_recursively(folder)?;
-    // On macOS, plain fsync leaves the data in the drive's cache. This flushes that cache once, for all files.
+    // On macOS, plain fsync leaves the data in the drive's cache. `sync_all` flushes that cache once, for all files.
     File::open(folder)?.sync_all()
 }
 
@@ -174,7 +173,7 @@ fn fsync_recursively(path: &Path) -> io::Result<()> {
         }
         Ok(rustix::fs::fsync(File::open(path)?)?)
     })();
-    // A file that is gone is no error, because retention may have deleted it meanwhile.
+    // Retention may have deleted the file meanwhile.
     synced.or_else(|error: io::Error| {
         if error.kind() == ErrorKind::NotFound {
             Ok(())
@@ -207,7 +206,7 @@ pub fn populate(map: &MmapRaw, range: Range<usize>, for_writing: bool) -> io::Re
             memmap2::Advice::PopulateRead
         };
         match map.advise_range(advice, range.start, range.len()) {
-            // Kernels before 5.14 do not support this.
+            // Kernels before 5.14 do not support this advice.
             Err(error) if error.kind() == ErrorKind::InvalidInput => Ok(()),
             result => result,
         }

@@ -35,8 +35,8 @@ pub fn values<T: Section>(keys: &T) -> impl Fn(&str) -> Option<String> + use<T> 
     move |key| values.get(key).cloned()
 }
 
-/// Returns a problem description for health reports if the server's certificate has expired. Returns `None` if
-/// certificate verification is off (the default), because connections then work even with an expired certificate.
+/// A problem for health reports if the server's certificate has expired. `None` if certificate verification is off (the
+/// default), because connections then work even with an expired certificate.
 #[cfg(feature = "monitoring")]
 pub fn trouble(keys: &impl Section) -> Option<String> {
     let value = values(keys);

@@ -17,10 +17,10 @@ pub type EvictionToken = Arc<CancellationToken>;
 pub struct UnidentifiedConnections(VecDeque<Weak<CancellationToken>>);
 
 impl UnidentifiedConnections {
-    /// Registers a connection. At the limit, cancels the token of the oldest connection. A real client sends its
-    /// request before it becomes the oldest, so idle connections cannot lock it out.
+    /// Registers a connection. At the limit, cancels the token of the oldest connection. Idle connections cannot lock
+    /// out a real client, because the client sends its request before its connection becomes the oldest.
     pub fn add(&mut self) -> EvictionToken {
-        // Forget the connections that have dropped their token, because they have identified themselves or closed.
+        // A connection drops its token when it has identified itself or closed.
         self.0.retain(|other| other.strong_count() > 0);
         if self.0.len() >= MAX_UNIDENTIFIED
             && let Some(oldest) = self.0.pop_front().and_then(|oldest| oldest.upgrade())

@@ -1,5 +1,4 @@
 //! Decodes user-supplied text in the encodings that editors use: UTF-8 with or without a byte order mark, and UTF-16.
-//! Used for configuration, ACL, credential, message and filter files, and for standard input.
 
 use std::borrow::Cow;
 use std::io::{self, BufRead, BufReader, Cursor, Read};
@@ -73,8 +72,8 @@ pub fn reader(input: impl Read + 'static) -> io::Result<Box<dyn BufRead>> {
     Ok(Box::new(input))
 }
 
-/// Detects UTF-16, and returns the function that decodes a code unit in its byte order. The text must start with a byte
-/// order mark or, since some programs omit the mark, with two ASCII characters in UTF-16.
+/// If the text is UTF-16, returns the function that decodes a code unit in its byte order. Some programs omit the byte
+/// order mark, so two leading ASCII characters in UTF-16 count too.
 fn detect_utf_16(start: &[u8]) -> Option<fn([u8; 2]) -> u16> {
     match start {
         [0xff, 0xfe, ..] => Some(u16::from_le_bytes),

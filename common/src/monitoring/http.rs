@@ -1,4 +1,4 @@
-//! The HTTP server for monitoring: accepts connections, and answers `/metrics` and the health probes.
+//! The HTTP server that answers `/metrics` and the health probes.
 
 use std::future::poll_fn;
 use std::sync::{Arc, LazyLock, OnceLock};
@@ -19,7 +19,7 @@ const MAX_SCRAPES: usize = 64;
 /// Limit of a request's body in bytes. No page needs one.
 const MAX_BODY: usize = 16 * 1024;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
-/// Pause after accepting a connection failed, for example because the process has no file descriptors left.
+/// The pause after a failed accept, as when the process has no file descriptors left.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -53,9 +53,8 @@ pub(super) async fn serve(
             None => return,
             Some(Ok((stream, _))) => {
                 let (shared, scrapes) = (shared.clone(), scrapes.clone());
-                // A scrape must keep its permit of `scrapes` until the answer is written, which happens after the
-                // handler below has returned. So the handler puts the permit into a slot that the connection's task
-                // owns.
+                // A scrape must keep its permit until the answer is written, which is after the handler has returned.
+                // So the handler puts the permit into a slot that the connection's task owns.
                 let permit_slot = Arc::new(OnceLock::new());
                 let held_permit = permit_slot.clone();
                 let exchange =
@@ -133,7 +132,7 @@ async fn answer(request: Request, shared: &Arc<MonitoringState>) -> Response {
         "/masterz" if shared.monitored().is_master() => Response::text("200 OK", "master\n"),
         "/masterz" => Response::text("503 Service Unavailable", "no master\n"),
         "/readyz" => {
-            // The role's health checks may wait for the disk, so they run on a thread that may block.
+            // The role's health checks may wait for the disk.
             let monitored = shared.monitored();
             let checked = tokio::task::spawn_blocking(move || readiness(&monitored.problems()));
             checked.await.unwrap_or_else(|error| {

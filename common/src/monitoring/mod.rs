@@ -1,8 +1,8 @@
 //! Metrics and health of a role over HTTP: `/metrics` for Prometheus, `/healthz` (the process runs), `/readyz` (the
 //! role is ready, or why not) and `/masterz` (the broker is a master).
 //!
-//! A role implements [`Monitored`]. The role's health and metrics are read only when a client requests them, so
-//! monitoring costs nothing otherwise.
+//! A role implements [`Monitored`]. Its health and metrics are read only when a client requests them, so monitoring
+//! costs nothing otherwise.
 
 mod http;
 mod keys;
@@ -28,14 +28,14 @@ pub use keys::{Exporter, Labels, MonitoringKeys};
 pub use series::{Family, Figure, Histogram, Quantile, Series, Total};
 pub use server::Served;
 
-/// A role's most severe health problem. It summarizes a `ProblemList`, and leaves out mere warnings.
+/// A role's most severe health problem, not counting warnings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Trouble {
     /// A human-readable description.
     pub reason: String,
     /// The role is degraded, for example because it is waiting for other servers. It is still reported as ready,
-    /// because an orchestrator may start those servers only after this one is ready.
+    /// because an orchestrator may not start the other servers until this one is ready.
     pub is_waiting: bool,
 }
 
@@ -91,8 +91,8 @@ pub fn security_warnings(access: Option<&AccessControl>, tls: &ClientTls) -> Vec
 
 /// A role whose health and metrics are served.
 ///
-/// `ready`, `trouble` and `problems` describe the same health in rising detail. A role that can fail in only one way
-/// implements just `ready`, on which the defaults of the other two build.
+/// `ready`, `trouble` and `problems` describe the same health in increasing detail. A role that can fail in only one
+/// way implements just `ready`, because the defaults of `trouble` and `problems` build on it.
 ///
 /// Any other role implements all three: `problems` does the checks, `trouble` calls `Trouble::worst_of`, and `ready`
 /// calls `Trouble::readiness`.
@@ -268,8 +268,7 @@ impl Monitoring {
     }
 }
 
-/// The warning for metrics whose series exceeded the limit. Each metric is reported only once: `warned_metrics` records
-/// those already reported.
+/// The warning for metrics whose series exceeded the limit. Each metric is reported only once.
 fn dropped_series_warning(
     series_limit: usize,
     warned_metrics: &mut BTreeSet<String>,

@@ -7,7 +7,7 @@ use crate::system;
 
 use super::{Series, Total};
 
-/// Writes the memory, processor time and open files of this process. Leaves out what the kernel does not report.
+/// Leaves out what the kernel does not report.
 pub(super) fn write_metrics(writer: &mut Series<'_>) -> fmt::Result {
     if let Ok(memory) = Memory::of_self() {
         let bytes = i64::try_from(memory.rss).unwrap_or(i64::MAX);

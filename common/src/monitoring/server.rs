@@ -1,5 +1,4 @@
-//! Monitoring of a role that handles the requests of a TCP `Server`. The server's request latencies are added to the
-//! role's metrics.
+//! Monitoring of a role that handles the requests of a TCP `Server`.
 
 use std::fmt;
 use std::sync::{Arc, Weak};
@@ -65,8 +64,8 @@ impl<R: Monitored> Monitored for Served<R> {
 }
 
 impl Monitoring {
-    /// Starts the metrics and health endpoint on `port` for `role`, and makes `server` measure how long its requests
-    /// take. `node` identifies this server in the metrics. Returns `None` if the configuration disables the endpoint.
+    /// Starts the metrics and health endpoint for `role`, and makes `server` measure how long its requests take.
+    /// Returns `None` if the configuration disables the endpoint.
     ///
     /// # Errors
     /// As [`Monitoring::start_with`].
