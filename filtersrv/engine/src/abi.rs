@@ -11,13 +11,13 @@ use std::ops::Range;
 
 /// A module exports this function to declare its ABI. It is never called.
 pub const MARKER: &str = "minimq_filter_abi_1";
-/// The export that is called for each message: `() -> i32`. 1 keeps the message, 0 drops it, a negative value is an
-/// error of the filter.
+/// The export that is called for each message: `() -> i32`. It returns 1 to keep the message, 0 to drop it, or a
+/// negative value for an error.
 pub const FILTER: &str = "filter";
 /// Exports of type `() -> ()` that initialise the runtime of the module's language. Go, Emscripten and C++ emit
 /// `_initialize` when they build a library for WASI (a "reactor"). The linker generates `__wasm_call_ctors`, which
-/// `_initialize` calls. So the host calls `_initialize` if the module has it, and otherwise `__wasm_call_ctors`. It
-/// does so before it calls any other export.
+/// `_initialize` calls. So before any other export, the host calls `_initialize` if the module has it, and otherwise
+/// `__wasm_call_ctors`.
 pub const SET_UP: [&str; 2] = ["_initialize", "__wasm_call_ctors"];
 /// An optional export that is called once for each instance: `() -> i32`. If it returns a negative value, the instance
 /// is not used.
@@ -119,8 +119,8 @@ pub const BODY_NOT_DECODABLE: i32 = -5;
 
 /// Selectors of `text`.
 pub mod text {
-    /// The message's topic. For a retried message, a deployed filter gets the topic to which the filter is attached,
-    /// and not the retry topic.
+    /// The message's topic. For a retried message, a deployed filter gets the topic to which it is attached, not the
+    /// retry topic.
     pub const TOPIC: i32 = 0;
     /// The consumer group that the filter serves.
     pub const GROUP: i32 = 1;

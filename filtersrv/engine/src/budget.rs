@@ -1,4 +1,4 @@
-//! Limits the number and the total linear memory of all instances of one engine.
+//! The budget of one engine: its instances and their linear memory.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

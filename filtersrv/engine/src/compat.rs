@@ -7,8 +7,7 @@ use crate::filter::Filter;
 use crate::instance::Instance;
 
 impl Filter {
-    /// Creates a runnable instance of a filter that has no parameters, such as one uploaded by a consumer. Equivalent
-    /// to [`Filter::instantiate_in`] without a `Deployment`.
+    /// As [`Filter::instantiate_in`] without a `Deployment`, for a filter that has no parameters.
     pub fn instantiate(
         self: &Arc<Self>,
         context: FilterContext,

@@ -7,8 +7,8 @@ use minimq_protocol::internal::sql::DEFAULT_MAX_BODY;
 /// Limits of an engine. Sizes in bytes.
 #[derive(Debug, Clone)]
 pub struct EngineConfig {
-    /// The maximum size of a module's binary. The same number also limits the work of compiling: a module may have
-    /// about this many instructions, and each value that a call or branch passes adds to the count.
+    /// The maximum size of a module's binary. It also limits the work of compiling: a module may have about this many
+    /// instructions, and each value that a call or branch passes adds to the count.
     pub max_module_size: usize,
     /// The maximum number of functions in a module.
     pub max_functions: usize,
@@ -28,8 +28,8 @@ pub struct EngineConfig {
     /// The CPU time that a filter may use for one message. The same time is granted again for every 64 KiB of the body
     /// that the filter reads. Decompressing the body does not count.
     pub message_timeout: Duration,
-    /// The total CPU time for initialising an instance: the module's WebAssembly start function, and its exported
-    /// functions `_initialize` and `init`.
+    /// The total CPU time for initialising an instance: the module's start function, and its exports `_initialize` and
+    /// `init`.
     pub start_timeout: Duration,
 }
 

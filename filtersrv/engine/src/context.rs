@@ -12,8 +12,7 @@ pub struct FilterContext {
     pub topic: Arc<str>,
     /// Consumer group.
     pub group: Arc<str>,
-    /// The filter's name in the subscription. RocketMQ calls it a class name, because RocketMQ's filters are Java
-    /// classes.
+    /// The filter's name in the subscription. RocketMQ calls it a class name, because its filters are Java classes.
     pub class_name: Arc<str>,
 }
 
@@ -23,8 +22,7 @@ pub enum InstanceError {
     /// The limit of instances is reached.
     #[error("{0} filter instances run already, that is the limit (maxFilterInstances)")]
     TooMany(usize),
-    /// The module's WebAssembly start function or one of its exported initializers (`_initialize`, `init`) failed, or
-    /// its memory would exceed the limit.
+    /// The module's start function, `_initialize` or `init` failed, or its memory would exceed the limit.
     #[error("{0}")]
     Start(Failure),
 }

@@ -19,8 +19,8 @@ pub(crate) fn merge_segments(module: &[u8]) -> Option<Vec<u8>> {
             Payload::DataCountSection { .. } => return None,
             Payload::DataSection(segments) if segments.count() >= MIN_SEGMENTS => {
                 let later_sections = module.get(segments.range().end..)?;
-                // The gaps between segments are filled with zeros. Limit the size of the merged segment, so that a
-                // small module cannot become huge.
+                // The gaps between segments are filled with zeros, so without a size limit a small module could become
+                // huge.
                 let image = memory_image(segments, 2 * module.len())?;
                 let mut section = ONE_SEGMENT_AT_ZERO.to_vec();
                 append_with_length(&mut section, &image);

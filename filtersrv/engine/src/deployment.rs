@@ -1,4 +1,4 @@
-//! The state shared by all instances of a deployed filter: its parameters and its latest log lines.
+//! The state shared by all instances of a deployed filter.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -7,16 +7,16 @@ use parking_lot::Mutex;
 
 use crate::observer::Observer;
 
-/// The maximum number of log lines that are kept for `take_lines`. Older ones are discarded.
+/// Lines wait here for `take_lines`. Beyond this limit, the oldest are discarded.
 const MAX_BUFFERED_LINES: usize = 20;
 
-/// The parameters and buffered log lines of a filter that is attached to a group.
+/// A deployed filter's parameters and latest log lines.
 #[derive(Debug)]
 pub struct Deployment {
     parameters: BTreeMap<String, String>,
     lines: Mutex<VecDeque<String>>,
-    /// Set only when `mqadmin` tests the filter, to record which parameters it reads and what it logs. Log lines then
-    /// go to the observer, and not to `Deployment::log` or the server's log.
+    /// Set only when `mqadmin` tests the filter. Log lines then go to the observer, and not to `Deployment::log` or the
+    /// server's log.
     pub(crate) observer: Option<Arc<Observer>>,
 }
 

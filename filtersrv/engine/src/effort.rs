@@ -67,7 +67,7 @@ pub(crate) fn check(module: &[u8], config: &EngineConfig) -> Result<(), CompileE
     Ok(())
 }
 
-/// The arity of each type, and the type index of each function, as read so far.
+/// The arity of each type, and the type index of each function.
 #[derive(Debug, Default)]
 struct Signatures {
     types: Vec<Arity>,
@@ -191,7 +191,6 @@ impl Signatures {
     }
 }
 
-/// The cost of the values that a call passes.
 fn call_cost((parameters, results): Arity) -> u64 {
     2 * (parameters + results)
 }

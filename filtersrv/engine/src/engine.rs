@@ -77,7 +77,7 @@ impl Engine {
         &self.shared.config
     }
 
-    /// The number of live WebAssembly instances of all filters.
+    /// The number of live instances of all filters.
     pub fn instances(&self) -> usize {
         self.shared.budget.instances()
     }
@@ -92,9 +92,8 @@ impl Engine {
         self.shared.filters.lock().get(hash).and_then(Weak::upgrade)
     }
 
-    /// Checks and compiles an upload, and creates an instance as a test. The upload is in binary form, in text form, or
-    /// base64 of the binary form. While a filter is in use, the same bytes are not compiled again. Compiling can take
-    /// seconds, so do not call this on a network thread.
+    /// Checks and compiles an upload, and creates an instance as a test. While a filter is in use, the same bytes are
+    /// not compiled again. Compiling can take seconds, so do not call this on a network thread.
     pub fn compile(&self, upload: &[u8]) -> Result<Arc<Filter>, CompileError> {
         let hash = FilterHash::of(upload);
         if let Some(filter) = self.find(&hash) {

@@ -29,7 +29,7 @@ impl<E: fmt::Display> fmt::Display for Explained<E> {
     }
 }
 
-/// Describes a filter's negative return value, as part of a sentence about the filter ("its own error 7").
+/// Describes a filter's negative return value, as in "its own error 7".
 pub(crate) fn describe_code(code: i32) -> String {
     match code {
         abi::NO_CODE => "its own error".to_owned(),
@@ -53,7 +53,7 @@ pub(crate) fn sanitize_line(bytes: &[u8]) -> String {
     line
 }
 
-/// True for control characters, Unicode line separators and bidirectional text controls.
+/// The ranges are Unicode's line separators and bidirectional text controls.
 fn is_layout_control(character: char) -> bool {
     character.is_control() || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }

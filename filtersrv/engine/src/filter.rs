@@ -13,7 +13,7 @@ use crate::config::EngineConfig;
 use crate::host::{Host, LogLimit};
 use crate::ticker::Ticker;
 
-/// SHA-256 of a filter module's bytes as submitted, whether binary, text or base64. Displayed in hexadecimal.
+/// SHA-256 of an upload. Displayed in hexadecimal.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct FilterHash(pub [u8; 32]);
 
@@ -42,7 +42,7 @@ pub(crate) struct EngineState {
     pub(crate) linker: Linker<Host>,
     pub(crate) ticker: Arc<Ticker>,
     pub(crate) budget: Arc<Budget>,
-    /// The compiled filters by hash. The references are weak, so a filter is found here only while it is in use.
+    /// The references are weak, so a filter is found here only while it is in use.
     pub(crate) filters: Mutex<HashMap<FilterHash, Weak<Filter>>>,
 }
 
@@ -51,7 +51,6 @@ pub struct Filter {
     pub(crate) hash: FilterHash,
     pub(crate) size: usize,
     pub(crate) instance_pre: InstancePre<Host>,
-    /// The rate limit for the log lines of all instances of this filter.
     pub(crate) log_limit: Arc<LogLimit>,
     pub(crate) engine: Arc<EngineState>,
 }

@@ -26,8 +26,7 @@ use crate::property_index::PropertyIndex;
 use crate::time_limit::TimeLimit;
 
 const MAX_LOG_LINES_PER_SECOND: u32 = 10;
-/// A filter gets more time for a large message: each time it has read this many bytes of the body, it gets another
-/// `EngineConfig::message_timeout`.
+/// Each time a filter has read this many bytes of the body, it gets another `EngineConfig::message_timeout`.
 const BODY_BYTES_PER_TIME_STEP: usize = 64 << 10;
 /// Each time a filter has read this many bytes of the body, it may use another `EngineConfig::max_memory`. Parsing
 /// needs much memory: a tree of small JSON objects takes 50 times the size of its text.
@@ -63,8 +62,8 @@ pub(crate) struct Host {
     /// How many bytes of the body the filter has copied. Capped at the body's length, so that reading the body again
     /// does not raise the limits further.
     body_bytes_read: usize,
-    /// Whether the time limit grows with `body_bytes_read`. The engine's limit for a message does, but one given to
-    /// `Instance::batch_within` stays fixed.
+    /// Whether the time limit grows with `body_bytes_read`. It does under the engine's limit for a message, but not
+    /// under a limit given to `Instance::batch_within`.
     pub(crate) time_limit_scales: bool,
     pub(crate) panic_text: Option<String>,
     /// The filter's explanation of the error that it returns.
@@ -130,7 +129,7 @@ impl Host {
         }
     }
 
-    /// Appends `bytes` to what the guest has printed on `stream`, and logs each line that is now complete.
+    /// Buffers what the guest prints, and logs each line that is now complete.
     pub(crate) fn print(&mut self, stream: Stream, bytes: &[u8]) {
         for (index, piece) in bytes.split(|byte| *byte == b'\n').enumerate() {
             if index > 0 {
@@ -167,8 +166,8 @@ impl Host {
             return Some(message.body());
         }
         // Decompressing a large body can take longer than the filter's time limit. That is not the filter's fault, so
-        // the time is excluded. The work is still bounded: it is done once per message, for at most `max_body_size`
-        // bytes.
+        // the time is excluded. The work is still bounded, because it is done once per message, for at most
+        // `max_body_size` bytes.
         let decompress = || message.plain_body(self.max_body_size).ok();
         self.decompressed_body
             .get_or_insert_with(|| self.time.exclude(decompress).map(Cow::into_owned))
@@ -374,7 +373,6 @@ fn text(memory: &mut [u8], host: &mut Host, selector: i32, out: i32, capacity: i
     let mut id = [0; MAX_ID_LEN];
     let mut address = String::new();
     let value = match selector {
-        // For a retried message, a deployed filter sees the topic that it is attached to, not the retry topic.
         t::TOPIC if host.deployment.is_some() && message.topic().starts_with(RETRY_PREFIX) => {
             Some(&*context.topic)
         }
@@ -392,7 +390,6 @@ fn text(memory: &mut [u8], host: &mut Host, selector: i32, out: i32, capacity: i
             } else {
                 message.store_host()
             };
-            // Writing to a String does not fail.
             let _ = write!(address, "{host}");
             Some(address.as_str())
         }

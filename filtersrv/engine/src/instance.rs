@@ -1,5 +1,4 @@
-//! Creates a sandboxed instance of a compiled filter, runs messages through it under time and memory limits, and turns
-//! traps into `Failure`s.
+//! Runs messages through a sandboxed instance under time and memory limits, and turns traps into `Failure`s.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -49,8 +48,8 @@ impl Instance {
         host.deployment = deployment;
         let mut store = Store::new(&engine.wasm, host);
         store.limiter(|host| &mut host.limits);
-        // A call's deadline is counted in ticks of the engine's timer, `ticker`. When it has passed, this callback
-        // extends it, or stops the call if its CPU time is used up.
+        // A call's deadline is counted in ticks. When the deadline has passed, this callback stops the call if its CPU
+        // time is used up, and otherwise extends the deadline.
         store.epoch_deadline_callback(|mut store| {
             let more_ticks = store.data_mut().time.check();
             Ok(more_ticks.map_or(UpdateDeadline::Interrupt, UpdateDeadline::Continue))
@@ -90,14 +89,13 @@ impl Instance {
         self.store.data().limits.reservation.memory()
     }
 
-    /// Whether this instance must be replaced before the next message: it has failed, or its memory has grown and is
-    /// above half of the limit.
+    /// Whether this instance must be replaced before the next message: it has trapped, aborted or timed out, or its
+    /// memory has grown and is above half of the limit.
     pub fn is_spent(&self) -> bool {
         self.spent
     }
 
-    /// Starts to process a sequence of messages. The timer that enforces their time limits runs until the returned
-    /// `Batch` is dropped.
+    /// Starts a batch. The timer that enforces the time limits runs until the `Batch` is dropped.
     pub fn batch(&mut self) -> Batch<'_> {
         self.set_time_limit(None);
         Batch::of(self)
@@ -175,7 +173,8 @@ impl<'i> Batch<'i> {
     }
 
     /// As [`Batch::run`], but a message that exceeds the engine's time limit gets a second try on a new instance. The
-    /// time may have gone into collecting the garbage of earlier messages, or into a pause of the virtual machine.
+    /// first try may have lost its time to collecting the garbage of earlier messages, or to a pause of the virtual
+    /// machine.
     pub(crate) fn run_with_retry(&mut self, message: &MessageView<Bytes>) -> Result<bool, Failure> {
         let verdict = self.run(message);
         let host = self.instance.store.data();
@@ -222,7 +221,7 @@ fn initialise(compiled: &Filter, store: &mut Store<Host>) -> wasmtime::Result<Ty
     instance.get_typed_func(store, abi::FILTER)
 }
 
-/// If the engine's budget granted memory that then could not be allocated, gives that amount back to the budget.
+/// Returns to the budget any memory that was reserved but could not be allocated.
 fn release_unallocated_memory(store: &mut Store<Host>) {
     if std::mem::take(&mut store.data_mut().limits.grow_failed) {
         let memory = store.data().memory;
@@ -231,8 +230,7 @@ fn release_unallocated_memory(store: &mut Store<Host>) {
     }
 }
 
-/// Takes the text that the filter gave for its error. The text applies only if the filter then returned an error code,
-/// not if it trapped or timed out.
+/// The filter's error text applies only if the filter returned an error code, not if it trapped or timed out.
 fn take_error_text(failure: &Failure, host: &mut Host) -> Option<String> {
     host.error_text
         .take_if(|_| matches!(failure, Failure::Guest(_)))

@@ -15,8 +15,7 @@ use crate::instance::{Batch, Instance};
 pub use crate::observer::{LogLine, Observer};
 use crate::{abi, module};
 
-/// Validates an uploaded WebAssembly module without compiling it. Size limits are not checked, because each server can
-/// configure its own.
+/// Validates an upload without compiling it. Size limits are not checked, because each server can configure its own.
 pub fn check(upload: &[u8]) -> Result<(), CompileError> {
     const UNLIMITED: usize = u32::MAX as usize;
     let config = EngineConfig {

@@ -25,7 +25,7 @@ fn accepted_features() -> WasmFeatures {
         | WasmFeatures::FLOATS
 }
 
-/// The refused features: each one's name for the error message, and the flags that a module using it needs.
+/// Each feature's name for the error message, and the flags that enable it.
 fn refused_features() -> [(&'static str, WasmFeatures); 12] {
     let gc = WasmFeatures::FUNCTION_REFERENCES | WasmFeatures::GC | WasmFeatures::GC_TYPES;
     [
@@ -112,8 +112,8 @@ pub(crate) fn validate(module: &[u8], config: &EngineConfig) -> Result<(), Compi
     if Parser::is_component(module) {
         return Err(CompileError::Component);
     }
-    // Report an exceeded limit at once, because validating an oversized module may be slow. If `check_limits` could not
-    // parse the module, hold that error back: validation gives a better one if the cause is an unsupported feature.
+    // Report an exceeded limit at once, because validating an oversized module may be slow. Hold back a parse error of
+    // `check_limits`, because validation gives a better error if the cause is an unsupported feature.
     let limits_checked = check_limits(module, config);
     if let Err(limit @ CompileError::Limit { .. }) = limits_checked {
         return Err(limit);
@@ -138,7 +138,7 @@ fn refused_feature_error(module: &[u8]) -> Option<CompileError> {
         .map(|(feature, _)| CompileError::Feature { feature })
 }
 
-/// Checks the size limits. Most of them keep the compile time short, because compiling cannot be interrupted.
+/// Most of these limits keep the compile time short, because compiling cannot be interrupted.
 fn check_limits(module: &[u8], config: &EngineConfig) -> Result<(), CompileError> {
     for payload in Parser::new(0).parse_all(module) {
         match payload.map_err(|error| invalid(&error))? {
@@ -176,8 +176,7 @@ fn check_limits(module: &[u8], config: &EngineConfig) -> Result<(), CompileError
             }
             Payload::TypeSection(types) => {
                 check_limit("types", types.count().into(), 10_000)?;
-                // Limit the size of signatures: validation checks every argument of every call, so many calls with many
-                // arguments make it slow.
+                // Validation checks every argument of every call, so many calls with many arguments would make it slow.
                 for group in types {
                     for kind in group.map_err(|error| invalid(&error))?.into_types() {
                         if let CompositeInnerType::Func(function) = kind.composite_type.inner {
@@ -298,7 +297,6 @@ fn allowed_import_signature(module: &str, name: &str) -> Option<(Vec<ValType>, b
             });
             Some((parameters.collect(), name != wasi::EXIT))
         }
-        // The only other allowed import is AssemblyScript's `env.abort(message, file, line, column)`.
         _ => ((module, name) == abi::ABORT).then(|| (vec![ValType::I32; 4], false)),
     }
 }

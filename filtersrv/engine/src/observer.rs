@@ -20,7 +20,7 @@ pub struct LogLine {
     pub text: String,
 }
 
-/// Collects the log lines and parameter reads of all WebAssembly instances of one filter.
+/// Collects the log lines and parameter reads of all instances of one filter.
 #[derive(Debug, Default)]
 pub struct Observer(Mutex<Observed>);
 

@@ -13,8 +13,6 @@ pub(crate) enum Stream {
 }
 
 impl Stream {
-    /// The log level of a line. If the filter traps after a line of the level `PANIC_TEXT`, the host reports that line
-    /// as the cause.
     pub(crate) fn level_of(self, line: &[u8]) -> i32 {
         match self {
             Self::Stdout => abi::INFO,
@@ -33,7 +31,7 @@ pub(crate) struct LineBuffers([Vec<u8>; 2]);
 impl LineBuffers {
     pub(crate) fn append(&mut self, stream: Stream, bytes: &[u8]) {
         let line = &mut self.0[stream as usize];
-        // Keep one byte more than `MAX_TEXT`, so that the logging code can tell that the line was too long and mark it
+        // Keep one byte more than `MAX_TEXT`, so that `sanitize_line` can tell that the line was too long and mark it
         // as truncated.
         let room = abi::MAX_TEXT + 1 - line.len();
         line.extend_from_slice(bytes.get(..room).unwrap_or(bytes));
