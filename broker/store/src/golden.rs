@@ -22,7 +22,6 @@ fn golden_file(name: &str) -> PathBuf {
     .join(name)
 }
 
-/// What Java read from a store.
 pub(crate) fn manifest(name: &str) -> Value {
     let path = golden_file(&format!("{name}.manifest.json"));
     let text = std::fs::read(&path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));

@@ -2,8 +2,8 @@
 //! have `unsafe` code.
 #![allow(unsafe_code)]
 
-/// Asks glibc to release the free pages that lie between used ones. By itself, glibc never returns such pages. This may
-/// take some milliseconds. Does nothing with another C library.
+/// Asks glibc to release the free pages that lie between used ones, which it never does by itself. May take some
+/// milliseconds. Does nothing with another C library.
 pub fn release_free_memory() {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     {

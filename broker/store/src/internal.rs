@@ -62,7 +62,7 @@ pub fn time_out_flush_waiters(store: &Store) {
     store.log_store().time_out_flush_waiters();
 }
 
-/// Reports that the disk hangs: the store refuses producers with `refusal`. `None` admits them again.
+/// Makes the store refuse producers with `refusal`, because the disk hangs. `None` admits them again.
 pub fn set_disk_hung(store: &Store, refusal: Option<Refusal>) {
     store.log_store().gate().set_disk_hung(refusal);
 }
@@ -88,8 +88,8 @@ pub fn append_without_notify(
         .append(author, messages, outcomes, Notify::ByCaller)
 }
 
-/// On a slave, appends a *hole*, a range that is damaged in the master's log, and lists it as damaged before a reader
-/// can see it. The range must lie within one log file.
+/// On a slave, appends a range that is damaged in the master's log, and lists it as damaged before a reader can see it.
+/// The range must lie within one log file.
 ///
 /// # Errors
 /// As [`crate::LogStore::append_records`].
@@ -150,13 +150,13 @@ pub fn sparse_records(
     store.reader().sparse_records(locations)
 }
 
-/// By how many bytes the commit log could still grow on this disk, at the last measurement.
+/// How many more bytes of commit log fit on this disk, as last measured.
 #[must_use]
 pub fn free_log_bytes(store: &Store) -> i64 {
     store.log_store().free_log_bytes()
 }
 
-/// A topic's *low watermark*: the log offset below which its messages are hidden; 0 if none are.
+/// A topic's low watermark; 0 if it has none.
 #[must_use]
 pub fn low_watermark(store: &Store, topic: &str) -> i64 {
     store.queues().low_watermark(topic)
@@ -184,8 +184,8 @@ pub fn set_reserved_bytes(store: &Store, bytes: usize) {
     store.log_store().appender().set_reserved_bytes(bytes);
 }
 
-/// Sets whether appends by [`crate::Author::Timer`], which copy delayed messages, may use the reserved space. The
-/// broker allows it while it copies messages out of the oldest log file, so that this file can be deleted.
+/// Sets whether appends by [`crate::Author::Timer`] may use the reserved space. The broker allows that while it copies
+/// delayed messages out of the oldest log file, so that the file can be deleted.
 pub fn set_timer_may_use_reserve(store: &Store, allowed: bool) {
     store
         .log_store()
@@ -246,8 +246,8 @@ pub fn topic_deleted_at(store: &Store, topic: &str) -> Option<i64> {
     (below > 0 && is_topic_deleted(store, topic, PhysicalOffset(below - 1))).then_some(below)
 }
 
-/// Whether the log may have lost its last records before this start. That is so if the store comes from a backup, if
-/// the power has failed while it ran without `SYNC_FLUSH`, or if it has crashed and cannot rule out a power cut.
+/// Whether the log may have lost its last records before this start. It may if the store comes from a backup, lost
+/// power while running without `SYNC_FLUSH`, or crashed and cannot rule out a power cut.
 #[must_use]
 pub fn may_have_lost_its_end(store: &Store) -> bool {
     store.log_store().last_run.may_have_lost_end()

@@ -106,12 +106,12 @@ fn remove_found(
     Ok(())
 }
 
-/// Whether the times in an entry and in the header agree with the record's store time. An entry stores seconds since
-/// the file's begin time. Queries select files and entries by these times.
+/// Whether the times in an entry and in the header agree with the record's store time. Queries select files and entries
+/// by these times.
 fn timestamps_match(header: &Header, number: u32, entry: &Entry, timestamp: i64) -> bool {
     let is_right = match number {
-        // The first entry sets the begin time. Its own seconds count from the end time of the previous file. That file
-        // may have been deleted, so they cannot be verified.
+        // The first entry sets the begin time. Its own seconds cannot be verified, because they count from the end time
+        // of the previous file, which may have been deleted.
         1 => header.begin_timestamp == timestamp && entry.seconds >= 0,
         _ => entry.seconds == header.seconds_since_begin(timestamp),
     };

@@ -79,7 +79,7 @@ impl IndexFile {
         })
     }
 
-    /// Opens a file. One that is too short is extended, as 4.9.8 does.
+    /// Extends a file that is too short, as RocketMQ 4.9.8 does.
     pub(super) fn open(
         path: PathBuf,
         geometry: Geometry,
@@ -114,9 +114,9 @@ impl IndexFile {
         self.state.lock().header
     }
 
-    /// Whether the file was written with the configured numbers of slots and entries. The file does not store these
-    /// numbers, and different ones can give the same file length. So this checks that the last entry is at the expected
-    /// position and, if `with_slots` is set, that its slot leads to it.
+    /// Whether the file was written with the configured geometry. The file does not store its geometry, and different
+    /// ones can give the same file length. So this checks that the last entry is at the expected position and, with
+    /// `with_slots`, that its slot leads to it.
     pub(super) fn fits_geometry(&self, with_slots: bool) -> Result<bool, StoreError> {
         let header = self.header();
         let Some(last) = header.next_entry.checked_sub(1).filter(|last| *last > 0) else {
@@ -146,9 +146,9 @@ impl IndexFile {
         }
     }
 
-    /// Adds keys in memory. `keys` must be sorted by position. Keys before the position `next` are skipped, and `next`
-    /// advances past each added key. Returns false if the file is full before the last key. A call on a new file with
-    /// the same arguments then adds the rest.
+    /// Adds keys in memory. `keys` must be sorted by position. Keys before `next` are skipped, and `next` advances past
+    /// each added key. Returns false if the file fills up first. A call on a new file with the same arguments then adds
+    /// the rest.
     pub(super) fn put(&self, keys: &[Key], next: &mut KeyPosition) -> Result<bool, StoreError> {
         let keys = &keys[keys.partition_point(|key| key.position < *next)..];
         let mut state = self.state.lock();
@@ -194,8 +194,7 @@ impl IndexFile {
         let (file, header) = {
             let mut state = self.state.lock();
             if !state.is_dirty {
-                // There are no new keys since the last flush, so the slots are dropped from memory. They are read again
-                // when needed.
+                // No key was added since the last flush, so drop the cached slots.
                 state.slots.evict_clean_pages();
                 return Ok(state.header.end_timestamp);
             }
@@ -220,9 +219,9 @@ impl IndexFile {
         header: &Header,
     ) -> Result<(), StoreError> {
         let mut state = self.state.lock();
-        // A concurrent flush has already written a newer header. The indexer flushes a file when it becomes full, and
-        // can overtake the checkpointer's flush. Do not overwrite that header, because no later flush of a full file
-        // would correct it.
+        // A concurrent flush has already written a newer header: the indexer flushes a file when it becomes full, and
+        // can overtake the checkpointer. Keep that header, because a full file gets no later flush that would restore
+        // it.
         if header.next_entry < state.flushed_count {
             return Ok(());
         }
@@ -237,7 +236,7 @@ impl IndexFile {
         Ok(())
     }
 
-    /// Computes the slots from the entries. Returns false if the entries contradict each other; then the file is
+    /// Computes the slots from the entries. Returns false if the entries contradict each other, which makes the file
     /// useless.
     pub(super) fn rebuild_slots(&self) -> Result<bool, StoreError> {
         let mut state = self.state.lock();
@@ -373,9 +372,8 @@ impl State {
         let slot = self.slots.get_mut(geometry.slot_of(key_hash), file)?;
         // A slot that points beyond the entries is invalid, and counts as empty.
         let previous = if *slot > header.next_entry { 0 } else { *slot };
-        // An entry stores its time in seconds after `begin_timestamp`. When a file's first entry is added,
-        // `begin_timestamp` is still the end time of the previous file; it is replaced only below. So queries see this
-        // entry as a little later than it is. RocketMQ 4.9.8 does the same.
+        // For a file's first entry, `begin_timestamp` is still the end time of the previous file, and is replaced only
+        // below. So queries see this entry as a little later than it is. RocketMQ 4.9.8 does the same.
         let seconds = header.seconds_since_begin(timestamp);
         let entry = Entry {
             key_hash,

@@ -1,14 +1,13 @@
 //! The format of a key index file (`IndexHeader` of RocketMQ 4.9.8).
 //!
-//! A file has a header of 40 bytes, hash slots of 4 bytes and entries of 20 bytes, all big-endian. A key's hash selects
-//! a slot, which holds the number of its newest entry. Each entry links to the slot's previous entry. Fields named
+//! A file has a header of 40 bytes, hash slots of 4 bytes and entries of 20 bytes, all big-endian. Fields named
 //! `physical` are offsets in the commit log.
 
 pub(super) const HEADER_LEN: usize = 40;
 pub(super) const SLOT_LEN: u64 = 4;
 pub(super) const ENTRY_LEN: usize = 20;
 
-/// Number of slots and entries of a file. The file does not contain these numbers, but they are needed to read it.
+/// The numbers of slots and entries of a file, which the file itself does not store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Geometry {
     /// `maxHashSlotNum`.

@@ -5,8 +5,6 @@
 //! *geometry*. There is one entry for each key of a record, in log order. A key's hash selects its slot. The slot holds
 //! the number of its newest entry, and each entry holds the number of the slot's previous entry, so a slot's entries
 //! form a *chain*. Entries are numbered from 1, and 0 means "none". A file has the entries `1..header.next_entry`.
-//!
-//! `crate::dispatch` feeds new records to the index, and `crate::read` reads the records that a query has found.
 
 mod check;
 mod file;

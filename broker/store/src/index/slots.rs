@@ -9,8 +9,8 @@ use super::layout::{Geometry, SLOT_LEN};
 use crate::io::DiskFile;
 
 pub(super) const SLOTS_PER_PAGE: usize = 1024;
-/// Most pages of a small store are empty. Such pages are read and written with the help of this constant, because
-/// converting between bytes and numbers slot by slot would take a second for each file in an unoptimised build.
+/// A fast path for empty pages, which are most pages of a small store. Converting them slot by slot would take a second
+/// for each file in an unoptimised build.
 const EMPTY_PAGE: [u8; SLOTS_PER_PAGE * SLOT_LEN as usize] = [0; _];
 
 #[derive(Debug)]

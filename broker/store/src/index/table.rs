@@ -173,8 +173,7 @@ impl Index {
             for file in self.files.read().iter().rev() {
                 let in_file = file.count_trailing_entries_of(next.log_offset)?;
                 next.index_in_record += in_file;
-                // Stop if this file also has entries of an earlier record, since older files then have no keys of the
-                // last record.
+                // If this file also has entries of an earlier record, older files have no keys of the last record.
                 if in_file + 1 < file.header().next_entry {
                     break;
                 }
@@ -204,8 +203,8 @@ impl Index {
         self.put_keys(&keys)
     }
 
-    /// As [`Index::put`], for the keys of many records. This is faster: it takes the locks once, and the CPU can fetch
-    /// several slots from memory in parallel.
+    /// As [`Index::put`], for the keys of many records. It is faster, because it takes the locks once and the CPU can
+    /// fetch several slots from memory in parallel.
     pub(crate) fn put_keys(&self, keys: &[Key]) -> Result<(), StoreError> {
         let mut file = match self.last() {
             Some(file) => file,
@@ -259,8 +258,8 @@ impl Index {
         Ok(file)
     }
 
-    /// The path for a new file, whose name is the local time to the millisecond, written as one number. If necessary,
-    /// the number is raised above the newest file's name.
+    /// The path for a new file. Its name is the local time to the millisecond, as one number, raised above the newest
+    /// file's name if necessary.
     fn unused_name(&self) -> PathBuf {
         let now = Timestamp::now().to_zoned(time_zone::local());
         let now = now.strftime("%Y%m%d%H%M%S%3f").to_string();

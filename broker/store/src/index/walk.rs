@@ -1,6 +1,6 @@
 //! Reads and checks all entries of a key-index file in order, for tools that read a store without opening it.
 //!
-//! A file does not state how many slots and entries it has (its geometry), so this module can also infer that.
+//! A file does not store its geometry, so this module can also infer it.
 
 use std::path::{Path, PathBuf};
 
@@ -21,8 +21,8 @@ pub(crate) struct NumberedEntry {
 /// Reads a part of a file: path, offset, maximum length.
 pub(crate) type ReadFn<'a> = &'a dyn Fn(&Path, u64, usize) -> Result<Vec<u8>, StoreError>;
 
-/// Iterates over a file's entries, as many as its header states. Each entry must link to the previous entry of the same
-/// hash slot. A wrong link does not stop `next`; `finish` reports it afterwards.
+/// Iterates over as many entries as the file's header states. Each entry must link to the previous entry of its slot. A
+/// wrong link does not stop `next`, but `finish` reports it.
 #[derive(Debug)]
 pub(crate) struct IndexEntries {
     path: PathBuf,
@@ -170,8 +170,7 @@ pub(crate) fn find_index_sizes(
         .flatten()
 }
 
-/// Finds the numbers of slots and entries with which header, slots and entries of a file are consistent. `None` for a
-/// file without entries.
+/// Finds the geometry with which a file's header, slots and entries are consistent. `None` for a file without entries.
 ///
 /// Tries each way to divide the file's length between slots and entries, and takes the first that fits. It begins with
 /// the fewest entries, because only a guess with too few entries is reliably rejected:
@@ -217,7 +216,7 @@ fn is_consistent(bytes: &[u8], header: &Header, geometry: Geometry) -> bool {
             .and_then(|rest| rest.first_chunk())
             .map(|value| u32::from_be_bytes(*value))
     };
-    // Exclude an unused entry: it is all zeros, and so would match a header whose last record is at log offset 0.
+    // Exclude an unused entry, because its zeros would match a header whose last record is at log offset 0.
     let is_last =
         |entry: Entry| entry.physical == header.end_physical && entry.encode() != [0; ENTRY_LEN];
     if header.next_entry < 2 || !entry(header.next_entry - 1).is_some_and(is_last) {

@@ -24,9 +24,9 @@ pub use simulated::{Operation, SimulatedDisk};
 use self::open_files::{FileCaches, FileLimit};
 use crate::region::Region;
 
-/// Zeros are usually written in pieces of this size, which fits into the processor's caches. Larger writes would be
-/// flushed faster, but the kernel puts them into pages of memory that it has not used before. On a virtual machine,
-/// writing to such a page costs about 12 µs, against 1 µs for a recently used page.
+/// Zeros are usually written in pieces of this size, which fits into the CPU's caches. Larger writes would be flushed
+/// faster, but the kernel puts them into memory pages that it has not used before. On a virtual machine, writing to
+/// such a page costs about 12 µs, against 1 µs for a recently used page.
 pub(crate) const ZEROS_LEN: usize = 64 * 1024;
 
 /// `piece_len` is at most [`ZEROS_LEN`].
@@ -114,8 +114,8 @@ pub trait Disk: Debug + Send + Sync {
         id.unwrap_or_default().trim().to_owned()
     }
 
-    /// Takes the exclusive lock on a store's lock file. It locks the same byte range as a RocketMQ 4.9.8 broker, so the
-    /// two exclude each other. `WouldBlock` if another process has it. Dropping the returned value releases the lock.
+    /// Takes the exclusive lock on a store's lock file, until the returned value is dropped. Fails with `WouldBlock` if
+    /// another process has it. A RocketMQ 4.9.8 broker locks the same byte range, so the two exclude each other.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Any + Send + Sync>>;
 
     /// The caches of open files that the stores on this disk share. By default, they are shared by the whole process.

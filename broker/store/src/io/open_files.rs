@@ -53,8 +53,7 @@ impl FileCaches {
     }
 }
 
-/// Identifies a file by the sequence that it belongs to (such as one consume queue's files) and its start offset in
-/// that sequence.
+/// Identifies a file by its sequence, such as one consume queue's files, and its start offset in that sequence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct FileId {
     pub(crate) sequence_id: u64,

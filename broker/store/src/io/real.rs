@@ -137,7 +137,7 @@ pub(crate) fn open_for_reading(path: &Path) -> io::Result<Arc<dyn DiskFile>> {
 
 /// Whether a broker, in this process or another one, has opened the store with this `lock` file. Changes nothing.
 pub(crate) fn is_in_use(lock: &Path) -> io::Result<bool> {
-    // Check this process first, without opening the file: closing it again would release this process's lock.
+    // Check this process first, without opening the file, because closing it again would release this process's lock.
     if LockFileClaim::is_claimed(lock) {
         return Ok(true);
     }
@@ -286,9 +286,9 @@ impl DiskFile for RealFile {
     fn map(&self, published: usize) -> io::Result<Arc<Region>> {
         let len = usize::try_from(self.len()?)
             .map_err(|_| io::Error::from(io::ErrorKind::FileTooLarge))?;
-        // A file system that overwrites blocks in place can use a shared mapping. On a copy-on-write file system, each
-        // write needs a new block, so a write through a shared mapping would kill the process (SIGBUS) if the disk is
-        // full. There the mapping is private, and the closure `save` writes the data to the file.
+        // A file system that overwrites blocks in place can use a shared mapping. A copy-on-write file system needs a
+        // new block for each write, so on a full disk a write through a shared mapping would kill the process (SIGBUS).
+        // There the mapping is private, and `save` writes the data to the file.
         if system::writes_in_place(&self.0)? {
             return Ok(Region::new(map_file(&self.0, len)?, published));
         }
