@@ -49,8 +49,8 @@ pub(crate) fn check_records(
             } => (Some(size), record.as_ref().map(DamagedRecord::of), reason),
             Step::Nothing { reason, .. } => (None, None, reason),
         };
-        // A message body can imitate a record, so the search for the next record uses the offsets in the consume queues
-        // to recognize real ones.
+        // A message body can imitate a record, so the search for the next record recognizes real ones by their entries
+        // in the consume queues.
         let is_in_queues = |range| Ok(!queues.record_starts(&range)?.is_empty());
         let to = match size {
             Some(size) => offset + size as i64,
@@ -64,8 +64,8 @@ pub(crate) fn check_records(
             ..DamagedRange::without_record(offset..to, reason)
         };
         damage.add(found, DamageState::Waiting);
-        // If the new range overlaps a known one, the list may have shortened it. Seek back to its start, so that the
-        // check at the top of the loop skips exactly the ranges that are listed.
+        // The list may have shortened the new range, if it overlaps a known one. Seek back to its start, so that the
+        // top of the loop skips exactly the listed ranges.
         scanner.seek(offset);
     }
     Ok(scanner.position())

@@ -1,5 +1,4 @@
-//! The commit log of an open store: opening it, appending, flushing, closing. [`crate::Store`] adds queues, index and
-//! reading. `LogStore` also reads and changes the replication state.
+//! The commit log of an open store, and its replication state. [`crate::Store`] adds queues, index and reading.
 //!
 //! Closing has these steps: the gate refuses appends, the spare is removed, the log is flushed, the threads end, the
 //! checkpoint is written, the crash marker `abort` is removed, and the lock is released.
@@ -67,8 +66,8 @@ pub struct LogStore {
 }
 
 impl LogStore {
-    /// Recovers and opens the log. `derived` stands for the queues and the index. This call loads them, adds the
-    /// records that they lack, and truncates them at the log's end.
+    /// Recovers and opens the log. Also loads the queues and the index (`derived`), adds the records that they lack,
+    /// and truncates them at the log's end.
     ///
     /// # Errors
     /// If the store is locked, the configuration does not fit the files, or recovery fails. In the first two cases
@@ -84,8 +83,8 @@ impl LogStore {
     }
 
     /// Appends messages in order and adds an outcome for each. Never waits for a disk. [`Appended::Waiting`] means that
-    /// the preallocator has not yet prepared room for the remaining messages, so they have no outcome. Wait with
-    /// [`LogStore::poll_room`] or [`LogStore::wait_room`], then append them again.
+    /// there is no room for the remaining messages, which get no outcome. Wait with [`LogStore::poll_room`] or
+    /// [`LogStore::wait_room`], then append them again.
     pub fn append_as(
         &self,
         author: Author<'_>,
@@ -105,8 +104,7 @@ impl LogStore {
     /// Runs the pending work of preallocator and flusher on the caller's thread, for a simulated store without threads.
     pub(crate) fn run_inline(&self) {
         self.preallocator.run_inline();
-        // Skip the flush while the simulation pretends that a slow sync is running, because a real flusher would be
-        // blocked in that sync.
+        // Skip the flush during a simulated slow sync, because a real flusher would be blocked in that sync.
         if !self.log.syncs.is_running() {
             self.flusher.flush_if_needed();
         }
@@ -191,8 +189,9 @@ impl LogStore {
     /// [`LogStore::poll_room`] or [`LogStore::wait_room`], then append the rest.
     ///
     /// # Errors
-    /// If the bytes are invalid or do not belong at `at`. Nothing is changed then. Also if the store accepts no data at
-    /// present, or cannot create the next file. In that case the bytes for earlier files may already be appended.
+    /// If the bytes are invalid or do not belong at `at`, in which case nothing is changed. Also if the store accepts
+    /// no data at present or cannot create the next file, in which case the bytes for earlier files may already be
+    /// appended.
     pub fn append_records(
         &self,
         at: PhysicalOffset,
@@ -274,7 +273,7 @@ impl LogStore {
     /// When it cannot be written; then nothing has changed.
     pub fn update_epochs(&self, change: impl FnOnce(&mut EpochsContent)) -> Result<(), StoreError> {
         if self.epochs.content().is_none() {
-            // Write a checkpoint first: without one, the next startup would assume that RocketMQ has used the store,
+            // Write a checkpoint first. Without one, the next startup would assume that RocketMQ has used the store,
             // and ignore the epochs.
             self.checkpoint.write()?;
             // The store is replicated from now on, so readers wait for the repair of a damaged record instead of
@@ -321,7 +320,7 @@ impl LogStore {
         }
         let log_bounds = (self.log.min_offset(), self.log.max_offset());
         self.update_epochs(|content| {
-            // Check again under the lock: another caller may have been faster.
+            // Check again under the lock, because another caller may have been faster.
             if lacks_epoch(content) {
                 content.begin_next(Beginning::Start, log_bounds);
             }
@@ -329,8 +328,8 @@ impl LogStore {
         self.epochs().ok_or(StoreError::Closed)
     }
 
-    /// Clears `EpochsContent::shown`, the log offset from which a startup hides messages from consumers because the
-    /// slaves lacked them. Called once consumers may see everything in the queues.
+    /// Clears `EpochsContent::shown`, the offset from which a startup hides unconfirmed messages. Called once consumers
+    /// may see everything in the queues.
     ///
     /// # Errors
     /// When the file `epochs` cannot be written.
@@ -442,8 +441,8 @@ impl LogStore {
         counts
     }
 
-    /// Makes the offsets of a topic's queues start at 0 again. Returns the end of the log at that moment: the messages
-    /// after it have the new offsets.
+    /// Restarts the offsets of a topic's queues at 0. Returns the end of the log at that moment, after which messages
+    /// have the new offsets.
     pub fn forget_topic(&self, topic: &str) -> PhysicalOffset {
         self.appender.with_queues(|queues| {
             queues.forget_topic(topic);
@@ -471,7 +470,7 @@ impl LogStore {
     /// full disk its space can be used for the remaining writes.
     ///
     /// # Errors
-    /// When the file cannot be removed. The call may be repeated.
+    /// When the spare cannot be removed. The call may be repeated.
     pub fn stop_appends(&self) -> Result<(), StoreError> {
         self.gate.close();
         self.appender.close();
@@ -487,7 +486,7 @@ impl LogStore {
     /// If something could not be synced, or a thread has panicked. Then the `abort` file stays, and the next start
     /// recovers as after a crash.
     pub fn close(&self) -> Result<(), StoreError> {
-        // Stop the threads and answer the waiting senders even after an error, and only then return it.
+        // Even after an error, stop the threads and answer the waiting senders before returning.
         let stopped = self.stop_appends();
         let flushed = self.flush();
         self.stop_threads();

@@ -1,4 +1,4 @@
-//! Reads and restores each queue's *next offset*: the queue offset that its next message will get.
+//! Reads and restores the offset that each queue's next message will get.
 //!
 //! A replica normally derives this offset from the messages that it copies, but for some queues it may have copied no
 //! message. So the broker includes the next offsets in the snapshots of its journal.
@@ -50,8 +50,8 @@ pub fn restore_next_offsets(
             offsets.raise(topic, queue_id, next_offset);
             had_messages
         });
-        // If the queue has had no message in this store, tell its consume queue where to start. A queue that has had
-        // messages starts at the first of them, even if that one is not dispatched yet.
+        // Only a queue that has had no message in this store is told where to start. Any other queue starts at its
+        // first message, even if that is not dispatched yet.
         if !had_messages {
             store
                 .queues()

@@ -1,4 +1,4 @@
-//! Advances the end of the commit log with padding records. This is needed when a broker is restored from its archive,
+//! Advances the end of the commit log with padding records. A broker that is restored from its archive needs this,
 //! because the archived messages have log offsets beyond the end of the local log. A message id contains its log
 //! offset, so reusing such an offset would give two messages the same id.
 

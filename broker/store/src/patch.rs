@@ -44,9 +44,9 @@ pub fn lost_journal_end(store: &Store) -> Option<Range<i64>> {
         .queues()
         .get(JOURNAL_TOPIC, 0)
         .map_or(0, |queue| queue.physical_end());
-    // Source 1 needs a check. After a crash, a queue entry may point to a record that never reached the disk, which is
-    // no loss. So the record counts only if the shutdown was clean, if recovery had to truncate data, or if the record
-    // lies within the recovered log.
+    // After a crash, a queue entry may point to a record that never reached the disk, which is no loss. So source 1
+    // counts only if the shutdown was clean, recovery had to truncate data, or the record lies within the recovered
+    // log.
     let is_loss = |log_range: &Range<i64>| {
         report.clean || report.cut.is_some() || log_range.end <= report.end.get()
     };
@@ -63,8 +63,8 @@ pub fn lost_journal_end(store: &Store) -> Option<Range<i64>> {
     let flushed_candidates = truncated
         .chain(dropped_from_queue)
         .filter(|log_range| log_range.end <= pre_recovery.flushed);
-    // A candidate is not the last record if the journal's consume queue points to a later one. An equal end counts,
-    // because a damaged record keeps its queue entry.
+    // A candidate is not the last record if the journal's consume queue points to a later one. A candidate that ends
+    // where the queue does may be the last, because a damaged record keeps its queue entry.
     let may_be_last_record = |log_range: &Range<i64>| {
         log_range.end >= queue_end && log_range.start >= store.log().min_offset().get()
     };
@@ -106,8 +106,8 @@ fn journal_record_range(range: &DamagedRange) -> Option<Range<i64>> {
     (record.topic == JOURNAL_TOPIC).then(|| range.log_range())
 }
 
-/// Warnings that the log has lost records. Recovery leaves a file in the quarantine folder `cut/` for such a loss, and
-/// the warning lasts until the operator removes that file.
+/// Warnings that the log has lost records. Each lasts until the operator removes the file that recovery has left in
+/// `cut/`.
 #[derive(Debug)]
 pub struct LogLosses {
     /// Set if the log's oldest files are gone.

@@ -2,9 +2,9 @@
 
 const CACHE_LINE: usize = 64;
 
-/// Reads one byte of each cache line. These loads do not depend on each other, so their cache misses overlap; a parser
-/// would wait for one after the other. They are ordinary loads because prefetch instructions need `unsafe`, although
-/// those would save 2 to 3 % of the broker's processor time.
+/// Reads one byte of each cache line. These loads are independent, so their cache misses overlap, whereas a parser
+/// would wait for each in turn. Prefetch instructions would save 2 to 3 % of the broker's CPU time, but they need
+/// `unsafe`.
 #[inline]
 pub(crate) fn prefetch(bytes: &[u8]) {
     // If the slice is unaligned, stepping through it can miss its last cache line.

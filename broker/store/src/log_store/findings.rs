@@ -2,12 +2,11 @@
 //! evidence.
 //!
 //! A replicated store adds lost ranges to its `DamageList`, for repair from another broker. A standalone store accepts
-//! them as lost. If it has lost the start or the end of its log, it raises an *alarm*: it creates a *quarantine file*
-//! in the folder `cut/`, and the health check reports that file.
+//! them as lost. If it has lost the start or the end of its log, it raises an *alarm*: a quarantine file that the
+//! health check reports.
 //!
 //! Intact records that recovery finds after the new end of the log are called *trailing*. `trailing.records_end` is
-//! where they end, or `None` if there are none. A *torn tail* is an end of the log that had only partly reached the
-//! disk at a crash.
+//! where they end, or `None` if there are none.
 
 use std::io;
 use std::ops::Range;
@@ -88,7 +87,7 @@ pub(super) fn record_findings(
     if let Some(lost) = unrecoverable {
         refuse_unreadable_end(scan, lost)?;
     }
-    // If this log may now lack acknowledged messages, the file `epochs` must no longer say that it has them all.
+    // This log may now lack acknowledged messages, so the file `epochs` must no longer call it intact.
     if (truncates_intact_records || unrecoverable.is_some())
         && epochs.content().is_some_and(|content| content.intact)
     {
@@ -120,8 +119,8 @@ pub(super) fn record_findings(
             Ok(copy) => {
                 tracing::warn!(end, copy = %copy.display(), "the records behind the end of the log are put aside")
             }
-            // The start goes on without the copy. Either another broker has the records, or they were never flushed,
-            // and so the power cut could have lost them anyway.
+            // The startup continues without the copy. Either another broker has the records, or they were never
+            // flushed, so a power cut could have lost them anyway.
             Err(error) => {
                 tracing::warn!(%error, "no copy is kept of the records behind the end of the log")
             }
@@ -143,8 +142,8 @@ pub(super) fn record_findings(
 /// The range that is missing at the end of the log, if the log is known to have been longer. A torn tail does not
 /// count, nor does what a slave truncates on purpose.
 fn lost_end(scan: &Scan<'_>, scanned: &ScanResult, damage: &DamageList) -> Option<Range<i64>> {
-    // A checkpoint without a flushed offset was written by RocketMQ. RocketMQ moves the end of a log back without
-    // erasing the later records, so trailing records prove no loss.
+    // A checkpoint without a flushed offset was written by RocketMQ, which moves the end of a log back without erasing
+    // the later records. Trailing records then prove no loss.
     scan.checkpoint.flushed_offset?;
     let trailing = scanned.trailing;
     let trailing_end = trailing.records_end.filter(|_| !trailing.is_torn_tail);
@@ -159,8 +158,8 @@ fn lost_end(scan: &Scan<'_>, scanned: &ScanResult, damage: &DamageList) -> Optio
     (!lost.is_empty() && !scan.files.is_empty()).then_some(lost)
 }
 
-/// Fails if the start of the lost range cannot be read. The read error may go away, but if recovery went on, it would
-/// truncate those records for good.
+/// Fails if the start of the lost range cannot be read. The read error may be transient, and recovery would truncate
+/// those records for good.
 fn refuse_unreadable_end(scan: &Scan<'_>, lost: &Range<i64>) -> Result<(), StoreError> {
     let Some(file) = scan
         .files

@@ -2,9 +2,9 @@
 //! crash) and `epochs`; open the log files; recover; remove what follows the end of the log; sync; create `abort`;
 //! start the threads.
 //!
-//! A running store dispatches only the records that its broker set has confirmed, but recovery dispatches the others
-//! too. The offset at which dispatch had stopped, the *high watermark*, is therefore noted before the scan. A
-//! replicated store saves it in `epochs`, so that the unconfirmed records stay hidden from consumers.
+//! A running store dispatches only confirmed records, but recovery dispatches the others too. So the high watermark, at
+//! which dispatch had stopped, is noted before the scan. A replicated store saves it in `epochs`, so that the
+//! unconfirmed records stay hidden from consumers.
 
 use std::any::Any;
 use std::path::{Path, PathBuf};
@@ -58,7 +58,6 @@ struct Recovered {
     high_watermark: PhysicalOffset,
 }
 
-/// See [`LogStore::open`].
 pub(super) fn open(
     config: &StoreConfig,
     disk: Arc<dyn Disk>,
@@ -85,8 +84,7 @@ pub(crate) fn lock(disk: &dyn Disk, root: &Path) -> Result<Box<dyn Any + Send + 
     })
 }
 
-/// Finds the end of the log, gives `derived` (queues and index) the records that it lacks, and truncates both at that
-/// end.
+/// Finds the end of the log, gives `derived` the records that it lacks, and truncates both at that end.
 fn recover(
     config: &StoreConfig,
     shared_disk: &Arc<dyn Disk>,
@@ -117,8 +115,8 @@ fn recover(
         files.clear();
         checkpoint = CheckpointContent::default();
     }
-    // Treat a scheduled truncation like a crash: an earlier attempt at it may have been interrupted, leaving the queues
-    // half truncated.
+    // Treat a scheduled truncation like a crash, because an interrupted earlier attempt may have left the queues half
+    // truncated.
     let clean = clean && truncate_at.is_none();
     if let Some(at) = truncate_at {
         derived.will_cut(at);
@@ -132,8 +130,7 @@ fn recover(
         refuse_missing_log(config, &files, queues_end, lost_start.is_some())?;
     }
     if let Some(lost) = lost_start {
-        // The oldest log files are lost. A replicated store recreates them with zeros, to repair them from a replica
-        // later. So list the files again.
+        // List the files again, because a replicated store recreates the lost ones with zeros, for a later repair.
         record_lost_start(disk, config, &epochs, lost)?;
         files = folders.load(shared_disk, size, &mut extended_files)?;
     }
@@ -251,7 +248,7 @@ fn scan_log(
     Ok(scanned)
 }
 
-/// Creates the parts that append to the recovered log and flush it, and starts their threads.
+/// Creates the appender, the preallocator and the flusher for the recovered log, and starts the threads.
 fn start(
     config: &StoreConfig,
     disk: Arc<dyn Disk>,
@@ -395,8 +392,8 @@ fn open_checkpoint(
     checkpoint.reset_after_recovery(end, recovered.scanned.dispatched_from);
     checkpoint.raise_confirmed(recovered.confirmed.min(end));
     // Write the file at once in three cases. The first is an offset beyond the log's end. A later recovery would trust
-    // it, and take the new records below it for flushed, dispatched or confirmed. Below `entered_offset`, it would take
-    // a record without a queue for one of a deleted topic.
+    // it, and treat the new records below it as flushed, dispatched or confirmed. Below `entered_offset`, it would
+    // assume that a record without a queue belongs to a deleted topic.
     let is_too_high = [
         old_checkpoint.flushed_offset,
         old_checkpoint.dispatched_offset,
@@ -406,10 +403,10 @@ fn open_checkpoint(
     .into_iter()
     .any(|offset| offset > Some(end));
     // The second is a file without `flushed_offset`. The next recovery could then not recognise a torn tail. It would
-    // also take the store for RocketMQ's, and ignore the files `damaged` and `epochs`.
+    // also assume that RocketMQ has used the store, and ignore the files `damaged` and `epochs`.
     let lacks_offset = old_checkpoint.flushed_offset.is_none();
-    // The third is a scheduled truncation. An earlier attempt at it may have been killed after it had lowered the
-    // offsets, but before it had synced them. A power cut would then bring the old offsets back.
+    // The third is a scheduled truncation. An earlier attempt may have been killed between lowering the offsets and
+    // syncing them. A power cut would then bring the old offsets back.
     let epochs = recovered.epochs.content();
     let is_truncating = epochs.is_some_and(|content| content.cut.is_some());
     if is_too_high || lacks_offset || is_truncating {
@@ -418,7 +415,6 @@ fn open_checkpoint(
     Ok(checkpoint)
 }
 
-/// A slave's gate refuses producers.
 fn new_gate(config: &StoreConfig) -> Gate {
     let gate = Gate::default();
     if config.role == StoreRole::Slave {
@@ -453,7 +449,7 @@ fn truncate_files(
     if let Some(file) = last {
         let from = file.position_of(end);
         // Zero the rest of the file, or a later recovery could mistake old bytes for records. Then allocate any holes
-        // while errors can still be reported: on a full disk, a write to a hole through the mapping would crash the
+        // while errors can still be reported. On a full disk, a write to a hole through the mapping would crash the
         // process.
         file.open()?
             .zero(from, file.size as u64 - from)

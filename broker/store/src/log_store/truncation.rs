@@ -1,9 +1,9 @@
 //! Truncates a slave's commit log where it diverges from the master's, and empties a store that has to copy its master
 //! from the beginning.
 //!
-//! Consumers may be reading the log, so it is not truncated at once. The messages after the truncation point are
-//! *quarantined* (copied to a file in `cut/`). The point is saved as `cut` in the file `epochs`. Recovery truncates the
-//! log there when the store is next opened ([`super::open`]).
+//! Consumers may be reading the log, so it is not truncated at once. The messages after the truncation point are copied
+//! to the quarantine, and the point is saved as `cut` in the file `epochs`. Recovery truncates the log there when the
+//! store is next opened ([`super::open`]).
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -57,8 +57,8 @@ impl QuarantineKind {
 
 impl LogStore {
     /// Makes the next recovery truncate the log at `point`, which must be the start of a record. Copies the log from
-    /// `point` on to a file in `cut/`, and returns that file's path. Returns `None` if the log has nothing there. This
-    /// store takes no more messages: close it and open it again.
+    /// `point` on to a file in `cut/`, and returns that file's path, or `None` if the log has nothing there. After a
+    /// copy, the store takes no more messages and must be reopened.
     ///
     /// # Errors
     /// When the copy cannot be written, for example on a full disk. Then nothing will be truncated.
@@ -76,7 +76,7 @@ impl LogStore {
         if point >= end || start.get() < 0 {
             return Ok(None);
         }
-        // An error means that a preallocated file could not be removed, which does no harm.
+        // An error only means that the spare could not be removed, which does no harm.
         let _ = self.stop_appends();
         // Retention may have deleted the file that contains `point`. Then the whole log is discarded.
         let range = point.max(start).get()..end.get();
@@ -102,8 +102,8 @@ impl LogStore {
         .map(drop)
     }
 
-    /// Makes the next start empty the store, without quarantining anything. This is for a slave that is so far behind
-    /// that the master has already deleted all of the slave's messages. This store takes no more messages.
+    /// Makes the next start empty the store, without quarantining anything. This is for a slave so far behind that the
+    /// master has already deleted all of the slave's messages. The store takes no more messages.
     ///
     /// # Errors
     /// When the file `epochs` cannot be written.

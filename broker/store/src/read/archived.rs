@@ -71,7 +71,7 @@ pub trait Archive: Debug + Send + Sync {
     ) -> Result<Option<i64>, StoreError>;
 }
 
-/// A view of one queue that distinguishes its local part from its archived part.
+/// One queue, with its local and its archived part.
 #[derive(Clone, Copy, Debug)]
 pub struct TieredQueue<'a> {
     reader: &'a Reader,
@@ -213,8 +213,8 @@ impl<'a> TieredQueue<'a> {
         // Search the log first. If retention deletes messages during that search, the later search of the archive finds
         // them.
         let local_nearest = self.nearest_local(time_ms)?;
-        // The nearest message is either `candidate` or its predecessor. Even if `candidate` is local, the predecessor
-        // may be in the archive.
+        // The nearest message is either `candidate` or its predecessor, which may be in the archive even if `candidate`
+        // is local.
         let candidate = match self.archived_since(time_ms)? {
             Some(offset) => offset,
             None if self.needs_archive(local_nearest - 1) => local_nearest,
@@ -275,8 +275,8 @@ impl<'a> TieredQueue<'a> {
         let Some(archive) = self.reader.archive.get().filter(|_| should_scan_archive) else {
             return Ok(result);
         };
-        // A read has separate limits for records in memory and on disk. Use those for memory, since the archive has
-        // already loaded these records.
+        // Use the limits for records in memory, not those for the disk, because the archive has already loaded these
+        // records.
         let limits = self.reader.limits();
         let max_count = request.max_count.min(limits.memory_max_count);
         let max_bytes = request.max_bytes.min(limits.memory_max_bytes);

@@ -3,8 +3,8 @@
 //! The records of all queues are interleaved in the log. Consumers that read old messages of different queues therefore
 //! need the same blocks at about the same time, and the cache lets them share one read.
 //!
-//! `sendfile` is no alternative: a queue's records are seldom adjacent, so it would need one system call per record.
-//! That takes 2.7 times as much CPU time as reading blocks.
+//! `sendfile` is no alternative, because a queue's records are seldom adjacent. One system call per record takes 2.7
+//! times as much CPU time as reading blocks.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,11 +21,11 @@ const OVERLAP: usize = 4096;
 /// Blocks start at multiples of this.
 pub(super) const BLOCK_LEN: i64 = (BUFFER_LEN - OVERLAP) as i64;
 
-/// Number of cached blocks (17 MiB in all). Consumers of 8 queues that read at full speed seldom drift further apart in
-/// the log than that. Halving the cache doubles their reads.
+/// Number of cached blocks (17 MiB in all). Consumers of 8 queues that read at full speed seldom drift further apart
+/// than that. Halving the cache doubles their reads.
 const CACHED_BLOCKS: usize = 256;
 
-/// A contiguous piece of the log that has been read into memory. It starts at log offset `at`.
+/// A contiguous piece of the log in memory, starting at log offset `at`.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Span {
     pub(super) at: i64,
@@ -48,8 +48,8 @@ impl Span {
     }
 }
 
-/// The cache must be invalidated only when a damaged range is repaired; nothing else changes written log bytes while
-/// the store is open.
+/// Needs invalidation only when a damaged range is repaired, because nothing else changes written log bytes while the
+/// store is open.
 #[derive(Debug)]
 pub(super) struct BlockCache {
     slots: Box<[Mutex<Span>]>,

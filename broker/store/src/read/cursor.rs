@@ -1,4 +1,4 @@
-//! A cursor over the entries of a consume queue, starting at a queue offset or a commit-log offset. It skips fillers.
+//! A cursor over the entries of a consume queue.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
