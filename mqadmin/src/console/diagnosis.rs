@@ -1,5 +1,5 @@
 //! The diagnosis page. A diagnosis may take many seconds, so it runs in the background. A request waits briefly for the
-//! result. If the diagnosis is still running then, the page says so, and reloads itself.
+//! result, and otherwise returns a page that reloads itself.
 
 use std::rc::Rc;
 
@@ -58,8 +58,8 @@ fn finding_text(finding: &Finding) -> Markup {
     }
 }
 
-/// Renders `shown`, a subset of the `count` findings of one kind. Findings are grouped by reason, so that each reason
-/// appears once.
+/// Renders `shown`, a subset of the `count` findings of one kind. Adjacent findings with the same reason and remedy
+/// share one explanation.
 fn render_kind_section(count: usize, shown: &[&Finding]) -> Markup {
     let causes = shown.chunk_by(|a, b| (&a.reason, &a.remedy) == (&b.reason, &b.remedy));
     let content = html! {

@@ -17,7 +17,7 @@ use crate::queries::filter_deploy::{
 };
 use crate::queries::overview::{filter_servers, size};
 
-/// The query parameters that hold the page numbers of the three lists: attachments, versions and running filters.
+/// The query parameters that hold the page numbers of attachments, versions and running filters.
 const PAGE_PARAMS: [&str; 3] = ["attachments", "versions", "page"];
 
 fn attachments_table(attached: &[Attachment]) -> Table<'_, Attachment> {

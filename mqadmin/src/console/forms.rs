@@ -1,5 +1,5 @@
-//! Declares the actions with which the web console changes a cluster: the fields of each action's form, and the
-//! equivalent `mqadmin` command line that the confirmation page shows.
+//! Declares the web console's actions: the fields of each form, and the equivalent `mqadmin` command line that the
+//! confirmation page shows.
 
 use maud::{Markup, html};
 use minimq_protocol::internal::limits;
@@ -12,7 +12,6 @@ pub(super) const MAX_QUEUES: i64 = limits::MAX_QUEUES as i64;
 /// How a field's value is passed in the equivalent command line.
 #[derive(Clone, Copy)]
 enum CliArgument {
-    /// As a positional argument, like `Orders` in `topic create Orders`.
     Positional,
     /// As the value of this option.
     Value(&'static str),

@@ -1,4 +1,4 @@
-//! The web console's pages of consumer groups: the list, and one group with its lag, members and queues.
+//! The web console's pages of consumer groups: the list, and the details of one group.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -107,7 +107,6 @@ fn members_table(connections: &FullConsumerConnection, fields: &Fields) -> Marku
     }
 }
 
-/// The queues that the group consumes in receive mode.
 fn received_queues_table(group: &str, all: &[ReceivedQueue], fields: &Fields) -> Markup {
     let (shown, page_links) = paginate_list("received", all, fields);
     let table = Table::of(shown)
@@ -140,7 +139,6 @@ fn pulled_queues_table(
 ) -> Markup {
     let mut queues: Vec<(&MessageQueue, &OffsetWrapper)> = progress.offset_table.iter().collect();
     queues.sort_by_key(|(_, offsets)| Reverse(queue_lag(offsets)));
-    // Omit the queues that `received_queues_table` shows.
     queues.retain(|(queue, _)| received.iter().all(|row| row.queue != **queue));
     let (queues, queue_page_links) = paginate_list("queues", &queues, fields);
     let queues_table = Table::of(queues)
@@ -256,7 +254,7 @@ fn lag_tiles(lag: &Lag, all_sets_answered: bool) -> Markup {
     }
 }
 
-/// The page of one group. Most errors in reading data become notices, so that the rest of the page is still shown.
+/// Most read errors become notices, so that the rest of the page is still shown.
 pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let cx = &site.cx;
     let group = fields.required("name")?;
@@ -286,8 +284,8 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
     let queue_owners = queue_owners.unwrap_or_default();
     let attached_filters = attachments_of(cx, group).await;
     let received = cx.admin.received_queues(group).await.unwrap_or_default();
-    // Reading the dead letters fails with `GroupNotFound` if brokers have no configuration for the group. A group can
-    // still have members, offsets and filters then, so report "not found" only if it has none of those either.
+    // `GroupNotFound` below only means that the brokers have no configuration for the group. The page reports "not
+    // found" only if the group has no members, offsets or filters either.
     let is_unused = all_sets_answered
         && members.connection_set.is_empty()
         && progress.offset_table.is_empty()

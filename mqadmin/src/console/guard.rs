@@ -20,7 +20,6 @@ pub(super) struct Guard {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Refusal {
-    /// The `Host` header names another host.
     ForeignHost,
     /// A page of another site sent the request.
     ForeignOrigin,
@@ -28,7 +27,7 @@ pub(super) enum Refusal {
     NoAccount,
     /// The request names another account, or has a wrong secret key.
     WrongAccount,
-    /// `logins` checks a visitor's own account at the brokers, and none of them has answered.
+    /// No broker has answered, so `logins` could not check the visitor's account.
     Unverified,
 }
 

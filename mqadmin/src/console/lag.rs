@@ -1,4 +1,4 @@
-//! Table columns and cells for consumer lag, shared by the web console's pages.
+//! Table columns and cells for consumer lag.
 
 use maud::{Markup, html};
 

@@ -15,8 +15,7 @@ use crate::connection::context::Context;
 use crate::connection::tls::TlsKeys;
 use crate::failure::Failure;
 
-/// Maximum number of accounts whose sites are cached. Beyond that, the least recently used site is evicted, and loses
-/// its plot history.
+/// Maximum number of cached sites. Beyond that, the least recently used site is evicted, and loses its plot history.
 const MAX_LOGINS: usize = 16;
 
 struct Login {
@@ -29,7 +28,7 @@ pub(super) struct Logins {
     anonymous: Context,
     tls: TlsKeys,
     sample_interval: Duration,
-    /// The accounts that have signed in, most recently used first.
+    /// Most recently used first.
     cache: RefCell<VecDeque<Login>>,
 }
 

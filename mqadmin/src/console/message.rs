@@ -1,4 +1,4 @@
-//! The web console's page of one message: its body, its properties and its state in each consumer group.
+//! The web console's page of one message.
 
 use maud::{Markup, html};
 use minimq_client::Delivery;
@@ -28,7 +28,6 @@ use crate::queries::one_queue::message_at;
 
 const MAX_TEXT_BYTES: usize = 64 * 1024;
 const MAX_HEX_BYTES: usize = 4096;
-/// The query fields that select a message.
 const MESSAGE_PARAMS: [&str; 5] = ["topic", "id", "broker", "queue", "offset"];
 
 /// Looks up either kind of message id. An offset id matches one message. An id assigned by the producer may match
@@ -57,7 +56,6 @@ pub(super) async fn find_by_id(
     Ok(found)
 }
 
-/// The message that the query parameters select, by queue and offset or by id.
 pub(super) async fn find(cx: &Context, fields: &Fields) -> Result<Delivery, Failure> {
     let topic = fields.required("topic")?;
     let missing = || {
@@ -77,7 +75,7 @@ pub(super) async fn find(cx: &Context, fields: &Fields) -> Result<Delivery, Fail
     message_at(cx, &queue, offset).await?.ok_or_else(missing)
 }
 
-/// A `View` is a way to show a body. Returns its name in URLs, its label, and its file extension.
+/// The view's name in URLs, its label, and its file extension.
 fn view_names(view: View) -> [&'static str; 3] {
     match view {
         View::Json => ["json", "JSON", "json"],
@@ -133,8 +131,8 @@ fn body_section(message: &Delivery, fields: &Fields) -> Markup {
     }
 }
 
-/// Renders the message's state in one group, as the broker reports it in `states`. If the group is not among them, the
-/// state is inferred: from a retry or dead letter of the message (`failed`), or else from the group's offset (`track`).
+/// Renders the message's state in one group, as the broker reports it in `states`. If `states` lacks the group, the
+/// state is inferred from a retry or dead letter of the message (`failed`), or else from the group's offset (`track`).
 fn group_state_badge(
     track: &MessageTrack,
     failed: Option<FailureOutcome>,
@@ -161,7 +159,6 @@ fn group_state_badge(
     }
 }
 
-/// The page of one message. For a dead letter or a timed message, it omits the state in each group.
 pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let message = find(&site.cx, fields).await?;
     let record = message.record();

@@ -24,7 +24,6 @@ pub(super) struct MessageRow {
     body: String,
 }
 
-/// The URL of the message's page: by queue and offset, or by offset id if the broker name is unknown.
 pub(super) fn link(message: &Delivery) -> String {
     let (queue, record) = (message.queue(), message.record());
     if queue.broker_name.is_empty() {

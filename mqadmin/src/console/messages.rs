@@ -1,5 +1,5 @@
-//! The web console's list of a topic's messages, with its search form. This file searches by key or id, which the
-//! brokers look up. Any other search scans the queues, in `search.rs`.
+//! The web console's list of a topic's messages, with its search form. A search by key or id uses the brokers' lookup.
+//! Any other search scans the queues, in `search.rs`.
 
 use std::cmp::Reverse;
 
@@ -16,7 +16,6 @@ use super::site::Site;
 use crate::failure::Failure;
 use crate::queries::messages::MAX_LOOKUP_RESULTS;
 
-/// The cursor of a search by key is the sort key of the previous page's last row.
 fn parse_cursor(fields: &Fields) -> Option<SortKey> {
     let queue = i32::try_from(fields.number("after-queue")?).ok()?;
     let broker = fields.get("after-broker").to_owned();
@@ -61,8 +60,8 @@ async fn search_by_key_or_id(
         selection.matches(message)
             && (key.is_empty() || message.keys().any(|message_key| message_key == key))
     };
-    // Each row is paired with whether it matches the form. Rows that do not match are removed only at the end, so that
-    // the next page's cursor can advance past them.
+    // Rows that do not match the form are removed only at the end, so that the next page's cursor can advance past
+    // them.
     let mut rows: Vec<_> = messages
         .iter()
         .map(|message| (MessageRow::of(message), matches_form(message)))

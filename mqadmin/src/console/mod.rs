@@ -273,7 +273,6 @@ impl Drop for Console {
     }
 }
 
-/// Connects to the cluster, and decides whether pages use the console's account or each visitor's.
 async fn set_up_access(
     name_servers: &str,
     host: IpAddr,

@@ -33,7 +33,6 @@ fn action_url(
     page_url(path, &fields)
 }
 
-/// The buttons for a message that blocks a group, on the diagnosis page.
 pub(super) fn skip_links(group: &str, queue: &MessageQueue, offset: i64) -> Markup {
     html! {
         (button("Move to the dead letters", &action_url("/dead-letter-message", group, queue, ("offset", offset))))
@@ -41,7 +40,6 @@ pub(super) fn skip_links(group: &str, queue: &MessageQueue, offset: i64) -> Mark
     }
 }
 
-/// The buttons for one queue on a group's page. `is_behind` says that the group has lag in this queue.
 pub(super) fn links(group: &str, queue: &MessageQueue, offset: i64, is_behind: bool) -> Markup {
     html! {
         (button("Set offset", &action_url("/set-offset", group, queue, ("from", offset))))

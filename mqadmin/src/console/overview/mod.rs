@@ -22,7 +22,6 @@ pub(super) const FORGET_SERVERS_PATH: &str = "/forget-servers";
 
 pub(super) async fn page(site: &Rc<Site>) -> Result<Page, Failure> {
     let overview = Overview::read(site).await?;
-    // A server has come or gone, so the cached diagnosis is outdated.
     if site.roster.borrow_mut().take_changed() {
         site.diagnoses.invalidate();
     }
