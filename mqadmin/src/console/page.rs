@@ -1,5 +1,4 @@
-//! Building blocks of the web console's pages: the HTML frame, query parameters, links, tables, pagination and number
-//! formats.
+//! Building blocks of the web console's pages.
 
 use std::time::Duration;
 
@@ -67,7 +66,6 @@ impl Page {
         self
     }
 
-    /// Adds a link that starts or stops automatic refreshes.
     pub(super) fn with_refresh_link(mut self, path: &str, fields: &Fields) -> Self {
         // Keep exactly one leading slash: a browser would read a path that begins with // as another host's address.
         let path = format!("/{}", path.trim_start_matches(['/', '\\']));
@@ -106,7 +104,7 @@ impl Page {
         }
     }
 
-    /// A page with an error above the form that caused it, so that the user can correct the input.
+    /// Shows the error above the form that caused it, so that the user can correct the input.
     pub(super) fn failed_form(tab: &'static str, failure: &Failure, form: Markup) -> Self {
         let page = Self::failed(failure);
         let body = html! { (page.body) (form) };
@@ -254,7 +252,7 @@ impl Fields {
     }
 }
 
-/// Builds a URL from a path and query parameters, omitting those with empty values.
+/// Omits parameters with empty values.
 pub(super) fn page_url(path: &str, fields: &[(&str, &str)]) -> String {
     let given = fields.iter().filter(|(_, value)| !value.is_empty());
     let text = form_urlencoded::Serializer::new(String::new())
@@ -282,12 +280,11 @@ pub(super) fn group_link(group: &str) -> Markup {
     html! { a href=(page_url("/group", &[("name", group)])) { (group) } }
 }
 
-/// A time, to the second.
 pub(super) fn time(ms: i64) -> Markup {
     html! { @if ms > 0 { (text::time_or_na(ms)) } @else { "–" } }
 }
 
-/// A state, as one coloured word. `kind` is the colour's CSS class: `good`, `warn`, `bad` or empty.
+/// `kind` is the CSS class of the colour: `good`, `warn`, `bad` or empty.
 pub(super) fn badge(kind: &str, word: &str) -> Markup {
     html! { span class=(format!("badge {kind}")) { (word) } }
 }
@@ -310,7 +307,7 @@ pub(super) fn empty(text: &str) -> Markup {
     html! { p.empty { (text) } }
 }
 
-/// A tile that shows one large number, for use inside a `dl.figures` element.
+/// Shows one large number. It belongs inside a `dl.figures` element.
 pub(super) fn tile(name: &str, value: Markup, note: Option<String>) -> Markup {
     html! { div { dt { (name) } dd { (value) } @if let Some(note) = note { dd.note { (note) } } } }
 }
@@ -384,7 +381,6 @@ impl<'r, T> Table<'r, T> {
         self.column(heading, None, cell)
     }
 
-    /// Text that should stay on one line: times, addresses.
     pub(super) fn nowrap<C: Render>(
         self,
         heading: &'static str,
@@ -409,7 +405,7 @@ impl<'r, T> Table<'r, T> {
         self.column(heading, Some("number"), cell)
     }
 
-    /// A column of whole numbers. `None` leaves its cell empty.
+    /// `None` leaves its cell empty.
     pub(super) fn number<N: Into<Option<i64>>>(
         self,
         heading: &'static str,
@@ -526,7 +522,6 @@ pub(super) fn sorting(
     Ok((order, links))
 }
 
-/// Whether a name contains the text of the search field `q`, ignoring case.
 pub(super) fn matches_search(name: &str, fields: &Fields) -> bool {
     let query = fields.get("q").to_lowercase();
     name.to_lowercase().contains(&query)

@@ -1,4 +1,4 @@
-//! Performs a web console action after the user has confirmed its form, and describes the result for the page.
+//! Performs a web console action after the user has confirmed it, and describes the result.
 
 use maud::html;
 use minimq_protocol::name;

@@ -16,7 +16,7 @@ const HEIGHT: f64 = 120.0;
 /// Free space above and below the lines.
 const MARGIN: f64 = 4.0;
 
-/// One line: its name, its class in the style sheet, its values.
+/// A line's name, CSS class and values.
 pub(super) type Line<'l> = (&'static str, &'static str, &'l Series);
 
 fn highest(lines: &[Line<'_>]) -> f64 {
@@ -57,7 +57,6 @@ fn max_connected_interval_ms(times: &VecDeque<i64>) -> i64 {
 /// Consecutive samples without a gap, each as (x coordinate, value).
 type Segment = Vec<(f64, f64)>;
 
-/// Splits a series into segments at missing values and at long pauses between samples.
 fn segments(times: &VecDeque<i64>, values: &Series) -> Vec<Segment> {
     let (Some(first), Some(last)) = (times.front(), times.back()) else {
         return Vec::new();
@@ -140,8 +139,7 @@ fn format_value(value: f64) -> String {
     }
 }
 
-/// A plot with a value axis and a time axis. The labels are outside the drawing, because the drawing is stretched to
-/// the page's width.
+/// The labels are outside the SVG drawing, because the drawing is stretched to the page's width.
 pub(super) fn plot(title: &str, times: &VecDeque<i64>, lines: &[Line<'_>]) -> Markup {
     let time_of_day = |ms: i64| {
         let time = text::time_or_na(ms);

@@ -6,12 +6,10 @@ use crate::failure::Failure;
 use crate::failure::cause::Cause;
 use crate::failure::wording::{without_next_attempt, without_spans};
 
-/// A message without the details that only matter in a log.
 pub(super) fn without_log_details(message: &str) -> String {
     // An error about an unknown topic ends with the name server's remark, which only repeats it.
     let before_remark = message.split(": No topic route info").next();
     let mut text = without_next_attempt(before_remark.unwrap_or(message).trim());
-    // Remove each passage from `start` through `end`.
     for (start, end) in [
         (" (os error ", ")"),
         (" (CODE: ", ")"),
@@ -53,7 +51,7 @@ pub(super) fn sentence(message: &str) -> Markup {
     with_code_spans(&text)
 }
 
-/// Renders a failure with the same wording as on a terminal.
+/// Uses the same wording as on a terminal.
 pub(super) fn problem(failure: &Failure) -> Markup {
     sentence(&match failure {
         Failure::Client(error) => crate::failure::wording::plain(error),
@@ -61,7 +59,6 @@ pub(super) fn problem(failure: &Failure) -> Markup {
     })
 }
 
-/// A suggested remedy for `failure`, adapted to users of the console.
 pub(super) fn advice(failure: &Failure) -> Option<&'static str> {
     match failure {
         Failure::Client(error) if Cause::of(error) == Some(Cause::AccountDenied) => {

@@ -61,7 +61,6 @@ impl StatsSnapshot {
         self.brokers.iter().filter(|broker| broker.address.id == 0)
     }
 
-    /// The address and the stats of each master that has reported them.
     pub(super) fn master_stats(&self) -> impl Iterator<Item = (&str, &StatsTable)> {
         self.masters()
             .filter_map(|broker| Some((broker.address.addr.as_str(), broker.stats.as_ref().ok()?)))
@@ -78,7 +77,6 @@ impl StatsSnapshot {
         self.has_all_masters() && self.masters().all(|broker| broker.stats.is_ok())
     }
 
-    /// Whether the master of each set has reported its consumer groups.
     pub(super) fn has_all_groups(&self) -> bool {
         self.has_all_masters() && self.errors.is_empty()
     }
@@ -89,7 +87,7 @@ impl StatsSnapshot {
     }
 }
 
-/// Records in the roster which brokers the name servers know now, and returns these brokers.
+/// Records the currently registered brokers in the roster, and returns them.
 pub(super) async fn update_roster(
     cx: &Context,
     roster: &RefCell<Roster>,
@@ -103,7 +101,7 @@ pub(super) async fn update_roster(
     Ok(addresses)
 }
 
-/// The addresses of the masters that have just answered. Asking the other masters again would only delay a page.
+/// Asking the masters that have just failed to answer would only delay the page.
 fn reachable_masters(brokers: &[BrokerState]) -> Vec<String> {
     brokers
         .iter()

@@ -62,7 +62,6 @@ fn state_cell(set: &BrokerSet, node: &Node) -> Markup {
 
 fn set_table(set: &BrokerSet, layout: Layout, samples: &Samples) -> impl Render {
     let mut table = Table::of(&set.nodes);
-    // Brokers have node names only in a cluster of all-in-one `minimq node` processes.
     if layout == Layout::Nodes {
         table = table.nowrap("Node", Node::name);
     }

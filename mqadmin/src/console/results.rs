@@ -11,8 +11,7 @@ use crate::output::dry_run;
 #[derive(Default)]
 pub(super) struct ActionResult {
     summary: Markup,
-    /// For an action that changed a consumer group's offsets: whether the group has connected consumers. `None` for
-    /// other actions.
+    /// Whether the group whose offsets were changed has members. `None` if the action changed no offsets.
     is_group_online: Option<bool>,
     warnings: Vec<String>,
     failures: Vec<String>,
@@ -72,7 +71,6 @@ impl ActionResult {
     }
 }
 
-/// The result in a console that was started with `--dry-run`.
 pub(super) fn dry_run_result(requests: &[PlannedRequest]) -> Markup {
     let table = Table::of(requests)
         .nowrap("Server", |request| &request.addr)

@@ -95,7 +95,7 @@ fn archive_cell(status: &ArchiveStatus, retention: &TopicRetention) -> Markup {
 struct RetentionChange<'f> {
     topic: &'f str,
     target: Target,
-    /// The new retention time. `None` restores the brokers' default.
+    /// `None` restores the brokers' default.
     hours: Option<i64>,
 }
 
@@ -136,7 +136,7 @@ impl<'f> RetentionChange<'f> {
             .map_or_else(|| "the brokers' default time".to_owned(), text::hours)
     }
 
-    /// Updates the topic. Returns a message for each part of the update that failed.
+    /// Returns a message for each part of the update that failed.
     async fn apply(&self, cx: &Context) -> Result<Vec<String>, Failure> {
         if is_broker_topic(self.topic, &cx.list_brokers(None).await?) {
             return Err(Failure::Usage(format!(

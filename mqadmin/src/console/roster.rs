@@ -101,7 +101,6 @@ impl Roster {
         all.map(|((pool, addr), since_ms)| (pool, addr.as_str(), *since_ms))
     }
 
-    /// Adds the missing brokers to `state`, and removes the empty broker sets that the user has dismissed.
     pub(super) fn merge_into(&self, state: &mut ClusterState) {
         for set in &mut state.sets {
             // `state` already has the missing brokers of a set of nodes, or of an elected set.
@@ -132,13 +131,11 @@ impl Roster {
         self.dismissed_sets.clone_from(&self.absent_sets);
     }
 
-    /// Forgets the missing members of broker sets that an operator has removed from the cluster for good.
     pub(super) fn forget_retired_sets(&mut self, is_retired: impl Fn(&str) -> bool) {
         self.missing
             .retain(|(pool, _), _| !matches!(pool, Pool::BrokerSet(set) if is_retired(set)));
     }
 
-    /// The names of the known broker sets that have no master among `brokers`.
     pub(super) fn sets_without_master(&self, brokers: &[BrokerAddress]) -> BTreeSet<String> {
         let mut sets = &self.absent_sets - &self.dismissed_sets;
         for (pool, _) in self.registered.iter().chain(self.missing.keys()) {

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 use super::reading::StatsSnapshot;
 use crate::queries::brokers::number;
 
-/// Number of samples kept: one hour at the default interval.
+/// One hour at the default interval.
 const MAX_SAMPLES: usize = 120;
 /// Maximum number of groups, and separately of slaves, whose lag is kept. Each series takes 2 KiB.
 const MAX_LAG_SERIES: usize = 2_000;
@@ -36,8 +36,6 @@ impl LagHistory {
         for (name, series) in &mut self.0 {
             push_bounded(series, current_lags.get(name).map(|lag| *lag as f64));
         }
-        // Drop the series that have no reading left. Then start new series while there is room, first for the groups or
-        // slaves that are behind.
         self.0
             .retain(|_, series| series.iter().any(Option::is_some));
         self.make_room(behind.len());
@@ -62,7 +60,7 @@ impl LagHistory {
         });
     }
 
-    /// The series of a group or slave. `None` if no sample has it, or if it did not fit within `MAX_LAG_SERIES`.
+    /// `None` if no sample has the group or slave, or if its series did not fit within `MAX_LAG_SERIES`.
     pub(super) fn series(&self, name: &str) -> Option<&Series> {
         self.0.get(name)
     }
@@ -76,7 +74,7 @@ struct Counters {
     delivered: i64,
 }
 
-/// The counters of all masters, by address.
+/// By the master's address.
 type Totals = BTreeMap<String, Counters>;
 
 /// Messages received and delivered per second between two samples. `None` if a master has restarted or changed, because
@@ -111,7 +109,6 @@ pub(super) struct Sample {
 }
 
 impl Sample {
-    /// A sample for a moment at which nothing could be read.
     pub(super) fn empty(time_ms: i64) -> Self {
         Self {
             time_ms,

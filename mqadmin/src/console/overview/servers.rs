@@ -1,8 +1,7 @@
 //! The server tables of the web console's home page: one for brokers, and one for name servers, filter servers and
 //! proxies.
 //!
-//! A `Node` is one broker's row. In a cluster of `minimq node` processes (`Layout::Nodes`), it also stands for the name
-//! server and filter server of that node, which get no rows of their own.
+//! In a cluster of nodes, a broker's row also stands for the name server and filter server of its node.
 
 use maud::{Markup, html};
 
@@ -14,7 +13,6 @@ use crate::queries::brokers::first_rate;
 use crate::queries::cluster::{ClusterState, Layout, Node};
 use crate::queries::disk::{self, Forecast};
 
-/// A name server, a proxy or a filter server.
 struct Server<'s> {
     role: &'static str,
     addr: &'s str,

@@ -27,7 +27,7 @@ pub(super) struct Overview {
     pub(super) sets: Vec<ClusterSets>,
     pub(super) state: ClusterState,
     pub(super) missing_servers: Vec<MissingServer>,
-    /// (Group, number of dead letters) for each group that has any.
+    /// Only the groups that have dead letters, each with its count.
     pub(super) dead_letters: Vec<(String, i64)>,
     pub(super) dead_letter_errors: Vec<String>,
 }
@@ -56,7 +56,6 @@ impl Overview {
         })
     }
 
-    /// The groups with unconsumed messages, sorted by their lag in time, largest first.
     pub(super) fn lagging(&self) -> Vec<&GroupLag> {
         let mut groups = Vec::from_iter(
             self.stats

@@ -8,8 +8,7 @@ use crate::console::reading::StatsSnapshot;
 use crate::queries::brokers::number as figure;
 use crate::queries::topics::is_user_topic;
 
-/// The tile of messages that are not due yet. Its main number counts timed messages, which have a delivery time. A note
-/// adds those that use one of RocketMQ's fixed delay levels.
+/// The main number counts the timed messages that are not due yet. A note adds those that wait in delay levels.
 fn timers_tile(snapshot: &StatsSnapshot) -> Markup {
     let mut timed = 0i64;
     let mut in_delay_levels = 0i64;

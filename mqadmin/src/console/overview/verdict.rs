@@ -54,7 +54,6 @@ fn server_problems(overview: &Overview) -> Vec<Problem> {
     problems
 }
 
-/// A warning for a lagging group that is paused, has no members, or stays behind.
 fn group_warning(group: &GroupLag) -> Option<Markup> {
     let link = group_link(&group.group);
     if group.is_paused {
