@@ -4,11 +4,10 @@ use serde_json::{Map, Value};
 
 use super::report::{Colour, Report, Row};
 
-/// A column: its text heading, its JSON key, and a function that computes its cell for a row. An empty heading omits
-/// the column from text output, and an empty key omits it from JSON.
+/// The text heading, the JSON key, and the cell function. An empty heading or key omits the column from that form.
 pub(crate) type Column<T> = (&'static str, &'static str, fn(&T) -> Cell);
 
-/// A column that appears only in text: its heading, and the function that returns a row's cell.
+/// The heading and the cell function of a column that appears only in text.
 pub(crate) type TextColumn<T> = (&'static str, fn(&T) -> Cell);
 
 pub(crate) struct Cell {
@@ -27,7 +26,6 @@ pub(crate) fn plain_cell(value: impl Into<Value>) -> Cell {
     }
 }
 
-/// A value whose text differs from its JSON.
 pub(crate) fn formatted_cell(value: impl Into<Value>, text: impl ToString) -> Cell {
     Cell {
         json: value.into(),
@@ -72,7 +70,6 @@ fn headings_and_rows<T>(rows: &[T], columns: &[Column<T>]) -> (Vec<&'static str>
     (headings, rows.iter().map(cells).collect())
 }
 
-/// The JSON form of a table: a list with an object for each row.
 pub(crate) fn json_rows<T>(rows: &[T], columns: &[Column<T>]) -> Value {
     let object = |row: &T| -> Map<String, Value> {
         let named = columns.iter().filter(|(_, name, _)| !name.is_empty());
@@ -90,8 +87,8 @@ impl Report {
             .with_json(json_rows(rows, columns))
     }
 
-    /// Adds a table that is fitted to the screen, and leaves the JSON as it is. The columns whose headings are in
-    /// `optional_columns` are dropped if the screen is too narrow.
+    /// Adds a table that is fitted to the screen, and leaves the JSON as it is. A narrow screen drops the columns whose
+    /// headings are in `optional_columns`.
     pub(crate) fn screen_columns<T>(
         self,
         rows: &[T],

@@ -1,5 +1,4 @@
-//! The output of `--dry-run`. In a dry run, the admin client records the requests that would change something instead
-//! of sending them; this module lists them.
+//! The output of `--dry-run`: the requests that would have been sent.
 
 use minimq_client::Admin;
 use minimq_client::admin::PlannedRequest;
@@ -14,8 +13,7 @@ const MAX_BODY_CHARS: usize = 200;
 
 pub(crate) fn requests(admin: &Admin) -> Vec<PlannedRequest> {
     let mut planned = admin.planned();
-    // The same request goes to several servers concurrently, and is recorded in random order. For a stable output, sort
-    // each run of requests with the same code by address.
+    // Concurrent requests to several servers are recorded in random order. Sort them for a stable output.
     for same_code in planned.chunk_by_mut(|a, b| a.code == b.code) {
         same_code.sort_by(|a, b| a.addr.cmp(&b.addr));
     }

@@ -1,7 +1,5 @@
 //! The output of an `mqadmin` command: lines and tables for people, a JSON value for scripts, warnings and failures.
 //! All output passes through here, where the control characters in users' text are escaped.
-//!
-//! A command builds a `Report` with both the text and the JSON, and `to_string_in` renders one of them.
 
 use std::io::{ErrorKind, IsTerminal, Write};
 
@@ -54,7 +52,6 @@ impl Report {
         }
     }
 
-    /// An empty report, for commands that have already printed everything.
     pub(crate) fn already_printed() -> Self {
         Self {
             is_already_printed: true,
@@ -84,7 +81,6 @@ impl Report {
         self
     }
 
-    /// Replaces the JSON value by one that contains it.
     pub(crate) fn wrap_json(mut self, wrap: impl FnOnce(Value) -> Value) -> Self {
         self.json = wrap(self.json);
         self
@@ -134,7 +130,7 @@ impl Report {
         self
     }
 
-    /// Adds a table. With `optional_columns` it is fitted to the screen, first by dropping these columns.
+    /// Adds a table. With `optional_columns`, the table is fitted to the screen, and these columns are dropped first.
     pub(crate) fn table(
         mut self,
         headings: Vec<&'static str>,
@@ -169,9 +165,9 @@ impl Report {
         self
     }
 
-    /// Lets a deleting command record that it found nothing to delete. This matters in the *precheck*, the dry run
-    /// before the user is asked to confirm. If the precheck finds nothing and has no failures, `mqadmin` ends without
-    /// asking or running the command.
+    /// Records whether a deleting command found nothing to delete. This matters in the *precheck*, the dry run before
+    /// the user is asked to confirm. If the precheck finds nothing and has no failures, `mqadmin` ends without asking
+    /// or running the command.
     pub(crate) fn found_nothing(mut self, is_absent: bool) -> Self {
         self.found_nothing = is_absent;
         self
@@ -195,8 +191,7 @@ impl Report {
         &self.failures
     }
 
-    /// Renders the report as text or JSON. `one_line` writes JSON without line breaks, for commands that print many
-    /// documents.
+    /// `one_line` writes JSON without line breaks, for commands that print many documents.
     pub(crate) fn to_string_in(&self, form: OutputFormat, one_line: bool) -> String {
         if self.is_already_printed {
             return String::new();
@@ -221,8 +216,6 @@ impl Report {
                     out.push_str(line);
                     out.push('\n');
                 }
-                // Plain mode always fits a table to the screen. Otherwise a table is fitted only if it has
-                // `optional_columns` and the width is known.
                 Block::Table {
                     headings,
                     rows,

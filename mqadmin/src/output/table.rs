@@ -1,5 +1,5 @@
-//! Lays out tables for a terminal, in two styles. `append` prints headings and cells as given. `append_translated`
-//! first turns RocketMQ's headings and codes into plain words, with the module `dialect`.
+//! Lays out tables for a terminal. `append` prints headings and cells as given, and `append_translated` prints them in
+//! plain mode.
 
 use std::cmp::Reverse;
 
@@ -20,7 +20,6 @@ pub(crate) enum Colour {
     Yellow,
     /// Wrong.
     Red,
-    /// A heading.
     Bold,
 }
 
@@ -77,7 +76,7 @@ fn drop_optional_columns(
     }
 }
 
-/// Makes a table fit on the screen: removes optional columns, then shortens the widest of the remaining columns.
+/// Fits a table into `width`: drops optional columns, then shortens the widest of the remaining ones.
 pub(crate) fn fit(headings: &mut Vec<&str>, rows: &mut [Row], optional: &[&str], width: usize) {
     drop_optional_columns(headings, rows, optional, width);
     let mut widths = widths(headings, rows);

@@ -45,7 +45,7 @@ pub(crate) async fn wait_for_quit() {
             () = wait_for_signal(Signal::HUP) => return,
             () = wait_for_signal(Signal::QUIT) => return,
             () = wait_for_signal(Signal::TSTP) => {
-                // Ctrl-Z: restore the terminal and suspend the process. Execution continues below when it is resumed.
+                // Ctrl-Z. `kill_process` returns when the process is resumed.
                 drop(input_mode);
                 let _ = kill_process(getpid(), Signal::STOP);
                 input_mode = UnbufferedInput::enable();

@@ -10,9 +10,8 @@ pub(crate) fn is_unsupported_request(error: &Error) -> bool {
     error.code() == Some(response::REQUEST_CODE_NOT_SUPPORTED)
 }
 
-/// Whether the error may mean that the broker does not support the request. Use this only for requests that every
-/// account is allowed to send. A broker that does not know a request code requires admin rights for it, so other
-/// accounts get "access denied" instead of "not supported".
+/// Use this only for requests that every account may send. A broker requires admin rights for a request code that it
+/// does not know, so other accounts get "access denied" instead of "not supported".
 pub(crate) fn may_be_unsupported(error: &Error) -> bool {
     is_unsupported_request(error) || is_denied(error)
 }

@@ -25,7 +25,7 @@ impl View {
         }
     }
 
-    /// Renders `body` in this form. The caller may pass just the beginning of a message's body.
+    /// `body` may be just the beginning of a message's body.
     pub(crate) fn show(self, body: &[u8]) -> String {
         match self {
             Self::Json => indent_json(&String::from_utf8_lossy(body)),

@@ -1,5 +1,4 @@
-//! Formats data for `mqadmin`'s output: message bodies as text or hexadecimal, and the structured payloads of requests
-//! and answers as JSON.
+//! Formats message bodies as text or hexadecimal, and the payloads of requests and answers as JSON.
 
 use std::borrow::Cow;
 
@@ -41,8 +40,7 @@ pub(crate) fn to_hex(bytes: &[u8]) -> String {
     minimq_protocol::hex::encode(bytes).to_ascii_lowercase()
 }
 
-/// Converts the payload of a request or answer to standard JSON, as opposed to the Fastjson dialect that RocketMQ uses.
-/// Returns `Null` on failure.
+/// Converts a payload to standard JSON, as opposed to RocketMQ's Fastjson dialect. Returns `Null` on failure.
 pub(crate) fn json_of(body: &impl ToJson) -> Value {
     serde_json::from_slice(&json::encode(body, Flavour::Standard)).unwrap_or_default()
 }

@@ -69,7 +69,7 @@ pub(crate) async fn find<T: NamedConfig>(
     }
 }
 
-/// Whether a lookup by name is free of side effects. That is so at a mini-MQ broker, but an Apache RocketMQ broker may
+/// Whether a lookup by name is free of side effects. It is at a mini-MQ broker, but an Apache RocketMQ broker may
 /// create the group that it is asked for. The quota request tells the two apart, since only mini-MQ supports it.
 async fn can_get_by_name(cx: &Context, addr: &str) -> Result<bool, Error> {
     match cx.admin.quotas(addr).await {

@@ -8,7 +8,7 @@ use super::settings::{Settings, of_topic, settings_of_group};
 use crate::connection::context::Context;
 use crate::failure::Failure;
 
-/// Settings that are omitted, because the user cannot change them with the `--set KEY=VALUE` option.
+/// Settings that are omitted, because `--set KEY=VALUE` cannot change them.
 const HIDDEN: [&str; 2] = ["topicSysFlag", "groupSysFlag"];
 
 #[derive(Clone, Copy)]
@@ -71,7 +71,6 @@ impl Kind {
         })
     }
 
-    /// Reads the settings from each of `masters`, and overlays those from the name servers.
     pub(crate) async fn settings(
         self,
         cx: &Context,

@@ -1,7 +1,4 @@
 //! Reads a cluster's catalog, and how far each set has applied it.
-//!
-//! A master's standing is a `CatalogMembership`: for example `Member` if it follows the catalog, or `Lost` if the name
-//! servers no longer have the catalog that it followed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -44,7 +41,7 @@ pub(crate) struct SetStatus {
     pub(crate) name: String,
     /// `None` if the catalog does not have the set.
     pub(crate) state: Option<SetState>,
-    /// The standing and revision that the set's master reports, or why they could not be read.
+    /// The master's report, or why it could not be read.
     pub(crate) report: Result<MembershipReport, String>,
 }
 
@@ -114,8 +111,8 @@ impl SetStatus {
             .is_ok_and(|report| report.standing == CatalogMembership::Lost)
     }
 
-    /// Describes the set's problems, including the catalog entries that it could not apply yet ("pending"). Being
-    /// unreachable is no problem for a retired set.
+    /// Describes the set's problems, including the catalog entries that it could not apply yet. Being unreachable is no
+    /// problem for a retired set.
     pub(crate) fn problems(&self) -> Vec<String> {
         match &self.report {
             Ok(report) => {

@@ -3,8 +3,7 @@
 //! Three sources are combined:
 //! - The routes, which forget a broker that stops.
 //! - The name servers' election state, which remembers a stopped broker, but needs a majority of the name servers.
-//! - The `Deployment` that each running `minimq node` process reports. It has that process's `--peers` option, which
-//!   lists all members of its set.
+//! - The `Deployment` that each running `minimq node` reports, whose `--peers` option lists all members of its set.
 
 use std::collections::BTreeMap;
 
@@ -141,12 +140,11 @@ fn add_members_from_election_state(set: &mut BrokerSet, elected: &ReplicasInfo) 
     }
 }
 
-/// Matches the entry `id` of `--peers` with a node that the set already has, and returns that node's address. `None` if
-/// there is no such node.
+/// The address of the set's node that matches entry `id` of `--peers`, or `None` if no node does.
 ///
-/// Comparing addresses is not enough: a broker that sets `brokerIP1` registers under an address that differs from the
-/// one in `--peers`. So nodes are matched by id. A node's id comes from the first source that has one: the node's own
-/// report, the election state, or the position of its address in `--peers`.
+/// Nodes are matched by id, because a broker that sets `brokerIP1` registers under another address than the one in
+/// `--peers`. A node's id comes from the first source that has one: the node's own report, the election state, or the
+/// position of its address in `--peers`.
 fn matching_node_addr<'s>(set: &'s BrokerSet, list: &Deployment, id: i64) -> Option<&'s str> {
     let id_of = |node: &Node| {
         let listed = (0..)
@@ -171,7 +169,7 @@ fn matching_node_addr<'s>(set: &'s BrokerSet, list: &Deployment, id: i64) -> Opt
 }
 
 /// Whether an unregistered broker is worth querying. It may be running, because a broker is in no route until it has
-/// become master or slave. But if it is known to be down, a query would only cost a timeout.
+/// become master or slave. Querying one that is known to be down would only cost a timeout.
 fn may_be_running(node: &Node) -> bool {
     match &node.name_server {
         Some(server) => !server.state.is_unreachable(),

@@ -1,8 +1,7 @@
-//! `ClusterState`: a snapshot of all servers of a cluster, including those that are down, for status output and the
-//! diagnosis. The number of requests depends only on the number of servers, not on topics or groups.
+//! A snapshot of all servers of a cluster, including those that are down. The number of requests depends only on the
+//! number of servers, not on topics or groups.
 //!
-//! A `Node` is one broker, with the name server in its process if it has one. Name servers that elect masters form a
-//! Raft group, and are called *voters*.
+//! The name servers that form a Raft group to elect masters are called *voters*.
 
 mod members;
 mod name_server;
@@ -100,16 +99,16 @@ impl ClusterState {
         nodes
     }
 
-    /// How many more name servers may fail before they lose the majority that elections need. `None` if they have lost
-    /// it.
+    /// How many more name servers may fail without the loss of the majority that elections need. `None` if the majority
+    /// is already lost.
     pub(crate) fn tolerable_voter_failures(&self) -> Option<usize> {
         let total = self
             .name_servers
             .iter()
             .map(|server| server.group_size)
             .max()?;
-        // Count the name servers that cannot vote. With `minimq node`, `--peers` lists every name server, so count by
-        // node. Otherwise `mqadmin` knows only the name servers whose addresses it was given.
+        // With `minimq node`, `--peers` lists every name server, so count by node. Otherwise `mqadmin` knows only the
+        // name servers whose addresses it was given.
         let lost = if self.nodes().any(|node| node.name_server_addr().is_some()) {
             self.nodes().filter(|node| node.has_lost_vote()).count()
         } else {

@@ -25,7 +25,7 @@ pub(crate) struct NameServer {
     pub(crate) elections: Elections,
     /// The addresses of the brokers registered at this server, or the error of that request.
     pub(crate) brokers: Result<BTreeSet<String>, String>,
-    /// Describes the `minimq` process in which the server runs, if any, and that process's peers.
+    /// The deployment of the `minimq` process in which the server runs, if any.
     pub(super) deployment: Option<Deployment>,
     /// The number of name servers in this server's Raft group; 1 if it has no group or did not answer.
     pub(super) group_size: usize,
@@ -73,8 +73,6 @@ impl NameServer {
     }
 }
 
-/// Counts the Raft members in a name server's configuration, which lists them under RocketMQ's key
-/// `controllerDLegerPeers`.
 fn raft_group_size(config_answer: &Command) -> usize {
     let config = parse_properties(&String::from_utf8_lossy(&config_answer.body));
     config

@@ -38,7 +38,6 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    /// A node that is not registered and has not been queried.
     pub(crate) fn absent(address: BrokerAddress) -> Self {
         Self {
             broker: BrokerState::absent(address),
@@ -137,8 +136,8 @@ impl Node {
         self.broker.stat(flag).is_some()
     }
 
-    /// Whether the node has a name server that cannot vote in elections. If that server was not queried, it is assumed
-    /// to be able to vote as long as the node is running.
+    /// Whether the node has a name server that cannot vote. A name server that was not queried is assumed to vote as
+    /// long as its node is running.
     pub(super) fn has_lost_vote(&self) -> bool {
         self.name_server_addr().is_some()
             && !self
@@ -170,8 +169,7 @@ impl Node {
         self.broker.stat("diskFull") == Some("true")
     }
 
-    /// Whether the disk hangs. A broker omits the stats of its store, such as the log's end, while reading them would
-    /// block.
+    /// A broker omits the stats of its store, such as the log's end, while reading them would block.
     pub(super) fn disk_hangs(&self) -> bool {
         self.failure(ProblemKind::Disk).is_some() && self.broker.log_end().is_none()
     }
@@ -183,10 +181,10 @@ impl Node {
     }
 
     /// Whether the set could rely on this node after losing another. The node must be able to store messages, and be in
-    /// sync.
+    /// sync or report a disk problem.
     ///
-    /// The exception is a node that can store messages but reports a disk problem. It is merely slow, and rejoins the
-    /// in-sync replicas when the set needs it.
+    /// A node that can store messages despite a disk problem is merely slow, and rejoins the in-sync replicas when the
+    /// set needs it.
     pub(super) fn is_dependable(&self) -> bool {
         let can_store = !self.is_disk_full()
             && !self.disk_hangs()

@@ -9,7 +9,7 @@ use crate::connection::topology::{CatalogView, Topology};
 use crate::queries::brokers::number;
 
 pub(crate) struct BrokerSet {
-    /// The cluster's name. Empty if the set is known only from the name servers' records of master elections.
+    /// Empty if the set is known only from the name servers' election state.
     pub(crate) cluster: String,
     pub(crate) name: String,
     /// The members, including those that are down. Empty if only the set's name is known.
@@ -44,8 +44,7 @@ impl BrokerSet {
         self.running_count() < self.required_copies()
     }
 
-    /// The member with this broker address. If there is none, adds a placeholder that is marked as not registered with
-    /// the name servers.
+    /// The member with this broker address. If there is none, adds an unregistered placeholder.
     pub(crate) fn get_or_insert_node(&mut self, addr: &str, broker_id: i64) -> &mut Node {
         let existing_index = self.nodes.iter().position(|node| node.addr() == addr);
         let index = existing_index.unwrap_or(self.nodes.len());

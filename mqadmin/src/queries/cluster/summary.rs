@@ -1,7 +1,5 @@
 //! Summarizes a cluster's state in a few sentences: how many nodes run, whether sends work, and how many more nodes may
 //! fail before sends stop.
-//!
-//! The texts say "node" for `Layout::Nodes`, and otherwise "broker" or "server".
 
 use minimq_protocol::internal::health::{Impact, ProblemKind};
 
@@ -27,7 +25,7 @@ enum SendAvailability {
 }
 
 impl ClusterState {
-    /// The summary, for example: "2 of 3 nodes run. Sends work, but would not survive another loss."
+    /// For example: "2 of 3 nodes run. Sends work, but would not survive another loss."
     pub(crate) fn summary(&self) -> String {
         let mut sets = Vec::from_iter(
             self.sets
@@ -50,7 +48,6 @@ impl ClusterState {
             sets_where(&|availability| availability == worst),
             sets_where(&|availability| *availability >= SendAvailability::OneCopy),
         );
-        // Describe the worst state. Name the sets in that state, unless all sets are in it.
         let scope = if affected.len() < sets.len() {
             format!(" to {}", affected.join(", "))
         } else {
@@ -158,8 +155,8 @@ impl ClusterState {
             None if in_sync_slaves == 0 => SendAvailability::OneCopy,
             None if !master.uses_elections() => SendAvailability::NoFailover,
             None => {
-                // Two things limit how many failures sends would survive. The set must keep as many healthy members as
-                // a send needs, and the name servers must keep their majority to elect a master.
+                // The set must keep as many healthy members as a send needs, and the name servers must keep their
+                // majority to elect a master.
                 let members = set.nodes.iter().filter(|node| node.is_dependable()).count();
                 let spare_members =
                     members.saturating_sub(required.max(1 + usize::from(needs_slave)));
@@ -190,8 +187,8 @@ fn master_send_problem(master: &Node) -> Option<SendAvailability> {
     } else if master.failure(ProblemKind::Sends).is_some() {
         SendAvailability::Refused(format!("the master {name} reports a problem"))
     } else if broker.is_disk_full() {
-        // The broker has not reported a full disk, or `master.is_disk_full()` would have been true. Here it is only a
-        // guess from the disk's usage, which is all that an Apache RocketMQ broker reports.
+        // The broker has not reported a full disk, so this is a guess from the disk's usage. An Apache RocketMQ broker
+        // reports only the usage.
         SendAvailability::MayFail("the master's disk is nearly full")
     } else if is_unready || master.failure(ProblemKind::Server).is_some() {
         SendAvailability::MayFail("the master reports a problem")
