@@ -147,8 +147,8 @@ async fn read_queue(
     })
 }
 
-/// Fails for an unknown group. Groups are normally found through the name servers' routes, but a group that has never
-/// had a member is in no route, so the masters' group tables are checked too.
+/// Fails for an unknown group. A group that has never had a member is in no route, so the masters' group tables are
+/// checked too.
 async fn check_group_exists(cx: &Context, group: &str) -> Result<(), Failure> {
     let Err(error) = cx.admin.brokers_of_group(group).await else {
         return Ok(());
@@ -161,7 +161,7 @@ async fn check_group_exists(cx: &Context, group: &str) -> Result<(), Failure> {
     Err(error.into())
 }
 
-/// The dead letters of a group that are not handled.
+/// A group's unhandled dead letters.
 pub(crate) struct DeadLetters {
     pub(crate) queues: Vec<DeadLetterQueue>,
     /// An error message for each broker that could not be read.
@@ -232,7 +232,6 @@ impl DeadLetters {
     ) -> Result<Vec<T>, Failure> {
         let mut letters = Vec::new();
         for dlq in &self.queues {
-            // Read up to `max` letters from each queue, and keep the oldest `max` overall.
             let enough = letters.len() + max;
             let visit = async |message: Delivery| {
                 letters.push((message.stored_ms(), extract(&message)));

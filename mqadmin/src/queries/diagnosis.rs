@@ -1,8 +1,5 @@
-//! The cluster diagnosis, used by `mqadmin` and the web console. It runs the checks of the submodules, and returns a
-//! `Finding` for each problem: what is wrong, why that matters, and what to do.
-//!
-//! Each submodule checks one area, usually in a function `examine`. It calls `finding` with the severity, kind,
-//! subject, reason and remedy.
+//! The cluster diagnosis. Each submodule checks one area, usually in a function `examine`, and yields a `Finding` for
+//! each problem.
 //!
 //! A node is *lost* if it is down although its set lists it as a member. A set is *halted* if lost nodes have left it
 //! without a master, or with too few members to accept sends.
@@ -62,7 +59,6 @@ pub(crate) struct Finding {
     pub(crate) severity: Severity,
     pub(crate) kind: &'static str,
     pub(crate) subject: String,
-    /// The consumer group that the finding is about, if any.
     pub(crate) group: Option<String>,
     pub(crate) reason: String,
     pub(crate) remedy: String,
@@ -214,8 +210,7 @@ pub(crate) async fn diagnose_cluster(
     drift::examine(cx, &masters, &mut found).await;
     check_unread_queues(&masters, &mut found);
     deployed::examine(cx, &masters, &mut found).await;
-    // Skip the groups if the name servers lack a majority: they then withhold the routes through which groups are
-    // found.
+    // Without a majority, the name servers withhold the routes through which groups are found.
     let failures = if masters.is_empty() || causes::lacks_quorum(&state) {
         Vec::new()
     } else {
@@ -281,7 +276,6 @@ fn check_unread_queues(masters: &[Master<'_>], findings: &mut Vec<Finding>) {
     }
 }
 
-/// Finds what a broker's statistics say about its clock, its topics and its clients.
 fn check_stats(node: &Node, thresholds: Thresholds, findings: &mut Vec<Finding>) {
     let Ok(stats) = &node.broker.stats else {
         return;

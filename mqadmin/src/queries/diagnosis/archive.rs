@@ -9,7 +9,7 @@ use crate::connection::context::{BrokerAddress, Context};
 use crate::output::text;
 use crate::queries::cluster::Node;
 
-/// `nodes` are the brokers to ask, masters and slaves alike.
+/// `nodes` includes the slaves.
 pub(super) async fn examine(
     cx: &Context,
     nodes: &[&Node],

@@ -54,8 +54,8 @@ pub(super) async fn examine(
     }
 }
 
-/// Among the sets that have not joined the catalog, finds those whose release does not support one. Their brokers
-/// report themselves as healthy.
+/// Finds the sets that have not joined because their release does not support a catalog. Their brokers report
+/// themselves as healthy.
 async fn find_too_old_sets(cx: &Context, catalog: &CatalogView, findings: &mut Vec<Finding>) {
     for (name, set) in &catalog.sets {
         if let Some(master) = set.master().filter(|_| set.state.is_none())
@@ -84,7 +84,6 @@ async fn examine_at_leader(
 ) -> Result<(), Failure> {
     let client = catalog_client(&cx.admin, &catalog.cluster);
     // The leader waits up to `LAG_TIMEOUT_MS` for these sets to apply the latest change, and reports those that do not.
-    // Leave out sets that have not joined, have no master, or are halted because machines are down.
     let running = state.sets.iter().filter(|set| {
         catalog.state_of(&set.name).is_some()
             && set.master().is_some()

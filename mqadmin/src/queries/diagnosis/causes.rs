@@ -41,8 +41,8 @@ fn is_listed_last(subject: &str, list: &str) -> bool {
         .is_some_and(|before| before.is_empty() || before.ends_with(", "))
 }
 
-/// Whether the node is down, although `--peers` or its set lists it. One finding then covers both its broker and its
-/// name server.
+/// Whether the node is down, although `--peers` or its set lists it. One finding covers both its broker and its name
+/// server.
 pub(super) fn is_lost(state: &ClusterState, node: &Node) -> bool {
     state.layout == Layout::Nodes
         && !node.is_running()

@@ -42,8 +42,8 @@ fn uptime_s(text: &str) -> Option<i64> {
     Some(sum)
 }
 
-/// By how many seconds a broker's clock is ahead of this machine's; negative if it is behind. The broker reports its
-/// start time (`bootTimestamp`) and its uptime (`runtime`), which add up to its current time.
+/// By how many seconds a broker's clock is ahead of this machine's; negative if it is behind. The broker's start time
+/// and uptime add up to its current time.
 fn clock_difference_s(stats: &BTreeMap<String, String>, local_time_ms: i64) -> Option<i64> {
     let boot_ms: i64 = stats.get("bootTimestamp")?.parse().ok()?;
     let uptime = uptime_s(stats.get("runtime")?)?;

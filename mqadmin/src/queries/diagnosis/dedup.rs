@@ -62,15 +62,14 @@ pub(super) fn examine(masters: &[Master<'_>], findings: &mut Vec<Finding>) {
     }
 }
 
-/// Finds topics for which a broker's stats report a shorter effective window than the configured one.
+/// Finds topics whose sends a broker remembers for less than the configured window.
 pub(super) fn find_short_windows(
     broker: &str,
     stats: &BTreeMap<String, String>,
     findings: &mut Vec<Finding>,
 ) {
     for (key, seconds) in stats {
-        // A broker reports this key only if it remembers sends for less than the configured window. The value is that
-        // time in seconds.
+        // The stats have this key only while the window is too short. Its value is the effective window.
         if let Some(topic) = key.strip_prefix(SHORT_WINDOW) {
             findings.push(finding(
                 Severity::Warning,

@@ -1,4 +1,4 @@
-//! Checks the disk of a node. A full, slow or hung disk can make both its broker and its name server report several
+//! Checks the disk of a node. A full, slow or hung disk can make both the broker and the name server report several
 //! problems, which are merged into one finding.
 
 use minimq_protocol::internal::health::{Impact, Problem, ProblemKind};

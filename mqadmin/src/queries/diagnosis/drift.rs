@@ -58,8 +58,8 @@ const BROKER_CONFIG: DriftCategory = DriftCategory {
     command: |cluster| format!("cluster alter -c {cluster} --set"),
 };
 
-/// The settings at one set, by the name of the topic, group, account or cluster. `None` if they could not be read,
-/// which another check reports.
+/// The settings at one set, by the name of the topic, group, account or cluster. `None` if they could not be read.
+/// Another check reports that failure.
 type SettingsTable = Option<BTreeMap<String, Settings>>;
 
 pub(super) async fn examine(cx: &Context, masters: &[Master<'_>], findings: &mut Vec<Finding>) {
@@ -110,9 +110,8 @@ impl DriftCategory {
         )
     }
 
-    /// Adds a finding for each item (topic, group, account or cluster) whose settings differ between sets. Each set is
-    /// compared with the first set that has the item. `tables[i]` belongs to `sets[i]`. A set that lacks the item is
-    /// not reported.
+    /// Adds a finding for each item whose settings differ between sets. Each set is compared with the first set that
+    /// has the item, and a set that lacks the item is not reported. `tables[i]` belongs to `sets[i]`.
     fn report_differences(
         &self,
         sets: &[&BrokerAddress],

@@ -1,12 +1,12 @@
-//! Finds consumer groups that are missing at a master although it hosts a topic that they read. Such a group does not
-//! consume the messages at that master.
+//! Finds consumer groups that are missing at a master that has one of their topics. Such a group does not consume the
+//! messages at that master.
 
 use super::{Finding, Master, Severity, finding};
 use crate::output::text;
 use crate::queries::progress::GroupProgress;
 
-/// Adds a warning for each such group that has connected members. Skips clusters with a single master, and masters
-/// whose group list is unknown.
+/// Checks only groups with connected members. Skips clusters with a single master, and masters whose group list is
+/// unknown.
 pub(super) fn examine(
     masters: &[Master<'_>],
     configured_groups: &[GroupProgress],

@@ -78,8 +78,8 @@ pub(super) async fn examine(
     Ok(failures)
 }
 
-/// Finds subscriptions to topics that do not exist. Call it only if all sets have a master, or the topics of a stopped
-/// set would seem not to exist.
+/// Finds subscriptions to topics that do not exist. Call it only if all sets have a master. Otherwise the topics of a
+/// stopped set would seem not to exist.
 async fn check_subscribed_topics(
     cx: &Context,
     groups: &[GroupProgress],
@@ -110,7 +110,6 @@ async fn check_subscribed_topics(
     Ok(())
 }
 
-/// At most one finding about a group's lag.
 fn find_lag_problem(group: &GroupLag, late_after: Duration) -> Option<Finding> {
     let lag_finding = if group.total.waiting == 0 {
         return None;
@@ -245,7 +244,7 @@ async fn check_members<'g>(
     groups: &'g [GroupProgress],
     findings: &mut Vec<Finding>,
 ) -> Vec<(&'g GroupProgress, MemberReports)> {
-    // Ask push consumers (`ConsumePassively`) and those in receive mode (`ConsumePop`).
+    // `ConsumePassively` means a push consumer.
     let asked: Vec<&GroupProgress> = groups
         .iter()
         .filter(|group| {
@@ -263,8 +262,7 @@ async fn check_members<'g>(
     let mut reports = Vec::new();
     for (group, answer) in asked.iter().zip(answers) {
         match answer {
-            // Members in receive mode own no queues. If another member of their group does, messages are consumed
-            // twice.
+            // Members in receive mode own no queues, so a member that owns one pulls.
             Ok(members) if members.values().any(is_receiving_member) => {
                 let pulls = members.values().any(|info| !info.mq_table.is_empty());
                 findings.extend(pulls.then(|| {

@@ -107,11 +107,11 @@ fn unregistered_finding(node: &Node) -> Finding {
     )
 }
 
-/// The findings for the problems that a node reports about itself. Problems caused by its disk are replaced by one disk
-/// finding, and mere symptoms of other nodes being down are omitted.
+/// The findings for the problems that a node reports about itself. One disk finding replaces the problems that the disk
+/// causes, and the symptoms of lost nodes are omitted.
 fn reported_problem_findings(state: &ClusterState, set: &BrokerSet, node: &Node) -> Vec<Finding> {
-    // `trouble` says why the node's replication does not work. Skip it here, because `replicas.rs` reports it with a
-    // better remedy. On a slave, all other replication problems follow from it, so skip them too.
+    // Skip the problem in `trouble`, because `replicas.rs` reports it with a better remedy. On a slave, all other
+    // replication problems follow from that one, so skip them too.
     let replication_error = node
         .replication
         .as_ref()

@@ -6,9 +6,9 @@ use crate::queries::health::Health;
 
 pub(super) fn examine(state: &ClusterState) -> Vec<Finding> {
     let proxies = &state.proxies;
-    // A proxy may run inside a node. A node that is down has its own finding, so its proxy should not be reported
-    // again. Proxies are known by IP address and nodes by name, so they cannot be paired. If there are at least as many
-    // lost nodes as unreachable proxies, assume that those proxies ran in the lost nodes.
+    // A lost node has its own finding, so a proxy that ran in it should not be reported again. But proxies are known by
+    // IP address and nodes by name, so they cannot be paired. If there are at least as many lost nodes as unreachable
+    // proxies, assume that those proxies ran in the lost nodes.
     let unreachable_count = proxies
         .iter()
         .filter(|proxy| proxy.state.is_unreachable())
