@@ -1,9 +1,9 @@
-//! Translates output into plain words for a person at a terminal. Commands declare their tables as scripts expect them,
-//! mostly with the headings and codes of RocketMQ's `mqadmin`. This module turns `#Diff` into `Lag`, for example.
+//! Translates output for plain mode, such as `#Diff` into `Lag`. Commands declare their tables as scripts expect them,
+//! mostly with the headings and codes of RocketMQ's `mqadmin`.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Whether plain mode is on. It is global, like the standard output that it applies to.
+/// Plain mode is global, like the standard output that it applies to.
 static IS_PLAIN: AtomicBool = AtomicBool::new(false);
 
 /// Each plain heading, with the declared headings that it replaces. A heading that is not listed only loses its `#`.
@@ -120,7 +120,6 @@ pub(crate) fn setting(key: &str, value: &str) -> String {
     }
 }
 
-/// Says that a broker has made a change, such as "create user".
 pub(crate) fn success_message(change: &str, addr: &str) -> String {
     if is_plain_mode() {
         format!("{change}: done at {addr}")

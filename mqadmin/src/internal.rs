@@ -1,5 +1,4 @@
-//! The parts of `mqadmin` that the `minimq` server binary uses: joining the catalog, reading a password from a file,
-//! and starting the web console. They are not a stable API.
+//! The parts of `mqadmin` that the `minimq` server binary uses. They are not a stable API.
 
 use std::net::SocketAddr;
 

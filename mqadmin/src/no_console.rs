@@ -1,5 +1,4 @@
-//! A stub of the web console for builds without the feature `console`. Every attempt to start the console fails with an
-//! error that says so.
+//! A stub of the web console for builds without the feature `console`.
 
 use crate::failure::Failure;
 use crate::syntax::command::{CommandSpec, Run};
@@ -32,8 +31,7 @@ impl Console {
         Err(MISSING.to_owned())
     }
 
-    /// Returns an error: the feature is missing. In a full build, this starts a console for a cluster with access
-    /// control.
+    /// Returns an error: the feature is missing.
     ///
     /// # Errors
     /// Always.
@@ -54,7 +52,7 @@ impl Console {
         Err(MISSING.to_owned())
     }
 
-    /// The address for browsers. Never called in this build, because no `Console` can exist.
+    /// The address for browsers.
     #[must_use]
     pub fn address(&self) -> &str {
         match *self {}

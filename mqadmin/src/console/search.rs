@@ -26,7 +26,6 @@ const MAX_QUEUES: usize = 1024;
 /// The live tail examines at most `TAIL_LIMIT` messages every `TAIL_INTERVAL_S` seconds.
 const TAIL_LIMIT: i64 = 10_000;
 const TAIL_INTERVAL_S: u32 = 2;
-/// How many of its newest messages a topic's page shows.
 const NEWEST_COUNT: usize = 5;
 /// The query fields that select messages, other than by time.
 const FILTER_PARAMS: [&str; 7] = ["topic", "broker", "queue", "tag", "sql", "where", "text"];
@@ -49,7 +48,6 @@ pub(super) fn url_with_filters(path: &str, fields: &Fields, more: &[(&str, &str)
     page_url(path, &[&kept, more].concat())
 }
 
-/// Scans until it has `max_matches` matches, has examined `max_examined` messages, or `STEP_TIME` has passed.
 async fn scan_step(
     site: &Site,
     fields: &Fields,
@@ -124,7 +122,7 @@ pub(super) async fn search_queues(site: &Site, fields: &Fields) -> Result<Search
     .await?;
     let searched = already_searched.saturating_add(found.searched);
     // The URL of the next step carries the number of messages searched so far, because all steps share one limit. The
-    // link to older messages leaves it out, and so starts with the full limit again.
+    // link to older messages omits that number, and so starts with the full limit again.
     let continuation_url = |searched: &str| {
         let search_params = ["since", "before", "limit"].map(|name| (name, fields.get(name)));
         let cursor_params = [("resume", &*found.resume), ("searched", searched)];

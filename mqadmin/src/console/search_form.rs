@@ -20,8 +20,7 @@ pub(super) fn input<'i>(name: &'i str, label: &'i str, example: &'i str) -> Inpu
     }
 }
 
-/// The fields shared by the searches for messages and for dead letters. The arguments are the query parameter names of
-/// the two time fields.
+/// `since` and `before` name the query parameters of the two time fields.
 pub(super) fn message_inputs<'i>(since: &'i str, before: &'i str) -> [Input<'i>; 5] {
     [
         input(since, "Stored since", "-2h"),
@@ -32,8 +31,7 @@ pub(super) fn message_inputs<'i>(since: &'i str, before: &'i str) -> [Input<'i>;
     ]
 }
 
-/// Renders the form, filled in from the page's current `query`. The parameters named in `hidden_params` are resubmitted
-/// unchanged, and `extra_controls` appears beside the button.
+/// Renders the form, filled in from `query`. The parameters in `hidden_params` are resubmitted unchanged.
 pub(super) fn search_form(
     path: &str,
     query: &Fields,

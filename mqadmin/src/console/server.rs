@@ -1,4 +1,4 @@
-//! The web console's HTTP server. Each connection carries one request, which is authorized and routed to its page.
+//! The web console's HTTP server. Each connection carries one request.
 
 use std::convert::Infallible;
 use std::net::TcpListener;
@@ -23,8 +23,7 @@ const MAX_REQUESTS: usize = 64;
 const MAX_FORM_BYTES: usize = 1 << 20;
 /// Limit for reading a request and answering it.
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(120);
-/// The delay after an error of `accept` (for example too many open files). Also the delay before wrong credentials are
-/// refused.
+/// The delay after a failed `accept`, and before wrong credentials are refused.
 const BACKOFF: Duration = Duration::from_millis(500);
 
 /// Pages have no scripts, load nothing from other sites, and cannot be embedded in other pages.
@@ -35,7 +34,7 @@ const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; style-src 'self'; img
 pub(super) enum Accounts {
     /// All visitors share the console's own account, if it has one, and so share one `Site`.
     Own(SampledSite),
-    /// The account with which each visitor has signed in.
+    /// Each visitor uses the account with which they have signed in.
     PerVisitor(Box<Logins>),
 }
 
@@ -68,7 +67,6 @@ pub(super) async fn serve(
             }
         });
         spawn_local(async move {
-            // A client that disconnects or is too slow gets no answer.
             let _ = tokio::time::timeout(EXCHANGE_TIMEOUT, exchange).await;
         });
     }

@@ -1,5 +1,5 @@
-//! The forms and previews of the web console's actions that edit or delete a topic or a consumer group. `Change` names
-//! these four actions. An edit changes only the settings that were filled in; each broker keeps its other settings.
+//! The forms and previews of the web console's actions that edit or delete a topic or a consumer group. An edit changes
+//! only the settings that were filled in.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -95,7 +95,6 @@ impl Change {
         }
     }
 
-    /// The page to return to: the topic's or group's page after an edit, and the list after a deletion.
     pub(super) fn back_url(self, fields: &Fields) -> String {
         let (noun, name) = (self.noun(), fields.get(self.noun()));
         match self.is_edit() {
@@ -296,8 +295,7 @@ impl Change {
     }
 }
 
-/// Whether the edit would leave queues that consumers do not read: the new read-queue count is below the old one, or
-/// below the write-queue count.
+/// Whether the edit would leave queues that consumers do not read.
 fn leaves_unread_queues(master: &MasterSettings, fields: &Fields) -> bool {
     let old = |key: &str| master.values[key].as_i64().unwrap_or(0);
     let new = |key: &str| fields.number(key).unwrap_or(old(key));

@@ -24,7 +24,7 @@ pub(super) struct Site {
     pub(super) roster: RefCell<Roster>,
     pub(super) diagnoses: DiagnosisCache,
     pub(super) tokens: Tokens,
-    /// Locked while an action runs, so that actions run one after another.
+    /// Held while an action runs, so that actions run one at a time.
     pub(super) action_lock: Mutex<()>,
     /// The time between two samples.
     pub(super) interval: Duration,

@@ -10,7 +10,6 @@ use crate::queries::body_text::to_hex;
 /// Maximum number of outstanding tokens. Beyond this, issuing a token expires the oldest one.
 const MAX_TOKENS: usize = 256;
 
-/// The random tokens of the open confirmation pages.
 #[derive(Default)]
 pub(super) struct Tokens(RefCell<VecDeque<String>>);
 
@@ -29,7 +28,6 @@ impl Tokens {
         Ok(token)
     }
 
-    /// Consumes a token. Fails if it is unknown, expired or already used.
     pub(super) fn redeem(&self, token: &str) -> Result<(), Failure> {
         if self.take(token) {
             return Ok(());

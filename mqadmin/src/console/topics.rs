@@ -1,4 +1,4 @@
-//! The web console's pages of topics: the list, and one topic with its newest messages, consumer groups and queues.
+//! The web console's pages of topics: the list, and the details of one topic.
 
 use std::cmp::Reverse;
 
@@ -19,7 +19,6 @@ use crate::queries::ranking::{Order, SIZE_NOTE, TopicSummary, TopicTotal};
 use crate::queries::topics::{is_broker_topic, is_user_topic};
 use crate::queries::{disk, ranking};
 
-/// The list of topics. Its query parameters are `q` (name search), `all` (include system topics) and `sort`.
 pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let cx = &site.cx;
     let mut topics = cx.admin.topics().await?;
@@ -32,8 +31,8 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
     let (order, sort_links) = sorting(fields, Order::Name, "/topics", &["q", "all"])?;
     let kept_params = ["q", "all", "sort"];
     let (mut summaries, notices) = ranking::topics(cx, &topics, order, MAX_WAIT).await;
-    // Name servers also list topics that the account may not see. Brokers report no numbers (`total`) for those, so
-    // hide such rows. After an error, keep all rows, because the error may be why the numbers are missing.
+    // Name servers also list topics that the account may not see. Brokers report no `total` for such a topic, so hide
+    // the rows without one. After an error, keep all rows, because the error may be why a total is missing.
     summaries.retain(|row| row.total.is_some() || !notices.is_empty());
     let (page_rows, pager) = paginate(&summaries, fields, "/topics", &kept_params);
     let table = Table::of(page_rows)
@@ -92,7 +91,7 @@ fn summary_tiles(total: &TopicTotal, summary: Option<&TopicSummary<'_>>) -> Mark
     }
 }
 
-/// The page of one topic. Errors in reading lags, sizes or messages become notices, so that the rest is still shown.
+/// Errors in reading lags, sizes or messages become notices, so that the rest of the page is still shown.
 pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let cx = &site.cx;
     let topic = fields.required("name")?;

@@ -52,8 +52,6 @@ fn steps_of(trace: &MessageTrace) -> Vec<Step> {
     sends.chain(consumptions).collect()
 }
 
-/// The query parameters `topic` and `id` identify the message. The optional `traces` names the topic that holds the
-/// trace records.
 pub(super) async fn page(site: &Site, query: &Fields) -> Result<Page, Failure> {
     let (topic, id) = (query.required("topic")?, query.required("id")?);
     let trace_topic = query.required("traces").unwrap_or(TRACE_TOPIC);

@@ -15,7 +15,7 @@ use crate::failure::wording::USERS_OFF;
 use crate::queries::answers::is_unsupported_request;
 use crate::queries::settings::policy_type;
 
-/// What the page shows of a user. It omits the password, which RocketMQ brokers include in their answer.
+/// Omits the password, which RocketMQ brokers include in their answer.
 #[derive(PartialEq, Eq)]
 struct User {
     name: String,

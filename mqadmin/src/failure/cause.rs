@@ -29,7 +29,6 @@ pub(crate) enum Cause {
     UnknownKey,
     WrongQueue,
     Missing(Item),
-    /// A broker cannot read its archive.
     ArchiveUnreadable,
 }
 
@@ -102,7 +101,7 @@ impl Cause {
 }
 
 impl Item {
-    /// Which kind of item is meant by a remark that ends with "not exist" or "not online".
+    /// The kind of item in a remark that ends with "not exist" or "not online".
     fn missing_in(remark: &str) -> Option<Self> {
         let remark = remark.trim_end_matches('!');
         let is_offline = remark.ends_with("not online");
@@ -133,7 +132,6 @@ pub(crate) fn is_denied(error: &Error) -> bool {
     )
 }
 
-/// Whether a broker has refused a request about users because user management is off.
 #[cfg(feature = "console")]
 pub(crate) fn is_user_management_off(error: &Error) -> bool {
     let Error::Refused { remark, .. } = error else {

@@ -1,7 +1,6 @@
-//! The error type of `mqadmin` commands, with each error's exit status, its text and advice for the user.
+//! The error type of `mqadmin` commands, with exit statuses and advice for the user.
 //!
-//! In plain mode, error texts use plain words. Otherwise they keep the phrases and codes that scripts for RocketMQ's
-//! `mqadmin` look for.
+//! Outside plain mode, error texts keep the phrases and codes that scripts for RocketMQ's `mqadmin` look for.
 
 pub(crate) mod cause;
 pub(crate) mod wording;
@@ -42,7 +41,7 @@ pub(crate) enum Failure {
     /// The command line cannot be parsed, or asks for help.
     #[error(transparent)]
     Syntax(#[from] clap::Error),
-    /// The cluster does not exist. The text begins as in RocketMQ's `mqadmin`, because scripts look for it.
+    /// The text begins as in RocketMQ's `mqadmin`, because scripts look for it.
     #[error(
         "[error] Make sure the specified clusterName exists or the name server connected to is correct: no cluster \
          {cluster}; known: {known}"
@@ -63,7 +62,6 @@ pub(crate) enum Failure {
     Client(#[from] Error),
     #[error(transparent)]
     Catalog(#[from] Refusal),
-    /// Reading or writing a file or the terminal has failed.
     #[error("{what}: {source}")]
     Io {
         what: String,
@@ -72,7 +70,6 @@ pub(crate) enum Failure {
     /// The user did not confirm.
     #[error("not done: {0}")]
     Declined(String),
-    /// The program that reads the output has ended.
     #[error("nobody reads the output any more")]
     ReaderGone,
 }
@@ -96,8 +93,7 @@ impl Failure {
         }
     }
 
-    /// Turns "not found" into `NotFoundSoFar`. A command that has not reached all sets cannot know that an item does
-    /// not exist.
+    /// Turns "not found" into `NotFoundSoFar`, for a command that has not reached all sets.
     pub(crate) fn into_inconclusive(self) -> Self {
         match self {
             Self::NotFound(text) => Self::NotFoundSoFar(text),
@@ -106,7 +102,7 @@ impl Failure {
         }
     }
 
-    /// Whether the name servers know no such topic or group. They also answer so if it exists but its brokers are down.
+    /// Whether the name servers know no such topic or group. They give the same answer for one whose brokers are down.
     pub(crate) fn is_missing_route(&self) -> bool {
         let error = match self {
             Self::Client(Error::SendFailed { source, .. }) => &**source,
@@ -195,7 +191,7 @@ pub(crate) fn cannot(verb: &str, path: impl Display) -> impl FnOnce(std::io::Err
     move |error| Failure::io(format!("cannot {verb} {path}"), error)
 }
 
-/// The text of a client error. Except in plain mode, it ends with the response code, as in RocketMQ's `mqadmin`.
+/// Outside plain mode, the text ends with the response code, as in RocketMQ's `mqadmin`.
 fn describe_client_error(error: &Error) -> String {
     if dialect::is_plain_mode() {
         return wording::without_next_attempt(&wording::plain(error));
@@ -217,8 +213,8 @@ fn with_addr(text: String, addr: &str) -> String {
     }
 }
 
-/// Classifies a client error. This does not use [`Error::kind`], because scripts rely on exit statuses that differ from
-/// it: a topic whose permission forbids the request counts as refused, and an offline group counts as not found.
+/// Does not use [`Error::kind`], because scripts rely on exit statuses that differ from it: a topic whose permission
+/// forbids the request counts as refused, and an offline group counts as not found.
 fn classify_client_error(error: &Error) -> FailureKind {
     match error {
         Error::NoNameServer | Error::Invalid { .. } | Error::Name(_) | Error::Message { .. } => {
@@ -321,7 +317,6 @@ fn advice(error: &Error) -> Option<&'static str> {
     })
 }
 
-/// Like `advice`, for an error whose specific cause was recognized from its text.
 fn advice_for_cause(cause: Cause) -> Option<&'static str> {
     Some(match cause {
         Cause::ConnectionClosed => {

@@ -151,7 +151,7 @@ impl RevisionWaiter<'_> {
         None
     }
 
-    /// Polls a broker until the deadline. `None` once it has applied the change.
+    /// `None` once the broker has applied the change.
     async fn wait_for_broker(&self, addr: &str) -> Option<NotApplied> {
         let mut disk_checked = Instant::now();
         loop {
@@ -197,8 +197,8 @@ impl RevisionWaiter<'_> {
         }
     }
 
-    /// A broker at the target revision has received all entries, but may have failed to apply some, which it lists as
-    /// `pending`. Returns `Behind` if one of those belongs to this change.
+    /// A broker at the target revision has received all entries, but lists as `pending` any that it failed to apply.
+    /// Returns `Behind` if a pending entry belongs to this change.
     fn find_unapplied_entry(&self, report: &MembershipReport) -> Option<NotApplied> {
         let (key, reason) = report
             .pending
