@@ -1,4 +1,4 @@
-//! Replays a consumer group's dead letters to the group, or discards them, in batches at each broker.
+//! Replays or discards a consumer group's dead letters, in batches at each broker.
 
 use std::ops::Range;
 
@@ -139,6 +139,6 @@ pub(crate) async fn send_again(
             }
         }
     }
-    // The letter was handled before, or its broker does not support replays: just deliver it again.
+    // The letter was handled before, or its broker does not support replays.
     Ok(cx.admin.deliver_again(group, letter).await?)
 }

@@ -94,7 +94,7 @@ pub(crate) struct GroupUpdated {
 }
 
 impl GroupUpdate<'_> {
-    /// Returns `full` with this update's settings applied, except for the attributes.
+    /// Does not apply the attributes.
     pub(crate) fn applied_to(&self, mut full: FullGroup) -> FullGroup {
         let (group, extras) = (Arc::make_mut(&mut full.base), &mut full.extras);
         group.consume_enable = self.consume_enable.unwrap_or(group.consume_enable);
@@ -139,7 +139,7 @@ impl GroupUpdate<'_> {
         let (done, failures) = cx
             .fan_out(&brokers, |addr| async move {
                 // A patch starts from this master's copy, or else from any other. A full update starts from the
-                // defaults. But if only masters outside the target have the group, it starts from their copy.
+                // defaults, unless only masters outside the target have the group. Then it starts from their copy.
                 let base = if patch {
                     copies.at(addr)?.or(copies.any_copy())
                 } else {
@@ -231,8 +231,8 @@ pub(crate) async fn delete_group(
         );
         failures.dedup();
         if with_offsets {
-            // A broker set without a master keeps the group's offsets. Listing the masters again records such sets as
-            // unreached, so that the command reports them; the list itself is not needed.
+            // A set without a master keeps the group's offsets. This call records such sets as unreached, so that the
+            // command reports them.
             target.masters(cx).await?;
         }
     }

@@ -1,6 +1,6 @@
-//! Operations that change a cluster, shared by `mqadmin`'s commands and the web console. An operation takes typed
-//! arguments and returns a description of what it did, which the caller formats. If it can partly fail, its result has
-//! a `failures` field with an error message for each failed part.
+//! Operations that change a cluster, shared by `mqadmin`'s commands and the web console. An operation returns a
+//! description of what it did, which the caller formats. If it can partly fail, its result has a `failures` field with
+//! a message for each failed part.
 
 pub(crate) mod catalog;
 pub(crate) mod dead_letters;

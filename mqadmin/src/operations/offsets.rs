@@ -95,7 +95,6 @@ impl<'r> Reset<'r> {
                 failures,
             });
         }
-        // At least one broker has no connected member, so change the stored offsets at the brokers.
         let addrs: Vec<String> = online_results
             .iter()
             .map(|(addr, _)| (*addr).to_owned())

@@ -1,5 +1,4 @@
-//! Reads a consumer group's position in a single queue, and changes it: sets the offset, skips a message, or moves a
-//! message to the dead letters.
+//! Reads and changes a consumer group's position in a single queue.
 
 use std::ops::RangeInclusive;
 
@@ -25,7 +24,7 @@ pub(crate) struct Position<'p> {
     pub(crate) group: &'p str,
     pub(crate) queue: MessageQueue,
     /// The offsets that count as the group's position: from its committed offset to the offset of its next message. The
-    /// two ends differ if the messages in between do not match its filter, or have expired.
+    /// two ends differ if the messages in between do not match the group's filter, or have expired.
     current: RangeInclusive<i64>,
     /// The queue's minimum and maximum offsets.
     pub(crate) bounds: RangeInclusive<i64>,
@@ -35,8 +34,7 @@ pub(crate) struct Position<'p> {
 }
 
 impl<'p> Position<'p> {
-    /// Reads the position. If a connected member owns the queue, its report is used, because the broker's stored offset
-    /// is some seconds behind.
+    /// Prefers the report of the member that owns the queue, because the broker's stored offset is some seconds behind.
     pub(crate) async fn read(
         cx: &Context,
         group: &'p str,
@@ -132,7 +130,7 @@ impl<'p> Position<'p> {
         *self.current.end()
     }
 
-    /// Plans to skip the message at `offset`. Fails unless that is the group's next message.
+    /// Fails unless the group's next message is at `offset`.
     pub(crate) async fn plan_skip(
         &self,
         cx: &Context,
@@ -155,7 +153,7 @@ impl<'p> Position<'p> {
         })
     }
 
-    /// Plans to set the offset to `to`. Fails unless the group is at `from`, and `to` is within the queue.
+    /// Fails unless the group is at `from`, and `to` is within the queue.
     pub(crate) fn plan_move(&self, from: i64, to: i64) -> Result<OffsetChange, Failure> {
         check_range(to, &self.bounds).map_err(|wrong| wrong.for_option("--to"))?;
         if !self.current.contains(&from) {

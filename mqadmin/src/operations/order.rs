@@ -22,7 +22,6 @@ pub(crate) fn writable_queues(topic: &TopicConfig) -> i32 {
     }
 }
 
-/// Whether the topic is of type FIFO, or has an order configuration.
 pub(super) async fn is_declared_ordered(
     cx: &Context,
     name: &str,
@@ -124,8 +123,7 @@ pub(super) fn moves_keys<'a>(mut before: WritableQueues<'a>, planned: &WritableQ
     after.extend(planned);
     before.retain(|_, count| *count > 0);
     after.retain(|_, count| *count > 0);
-    // No key moves if the topic has no writable queue before or after the change: that only pauses or resumes its
-    // producers.
+    // A change from or to no writable queues moves no key: it only resumes or pauses the producers.
     before != after && !before.is_empty() && !after.is_empty()
 }
 

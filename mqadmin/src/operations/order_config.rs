@@ -9,7 +9,7 @@ use crate::failure::Failure;
 use crate::output::text;
 use crate::queries::placements::read_from_catalog;
 
-/// The number of write queues, by set name.
+/// By set name.
 pub(crate) type WriteQueues<'s> = BTreeMap<&'s str, i32>;
 
 /// What happens to the entries of the sets that a change does not name.

@@ -22,9 +22,10 @@ pub(crate) enum Fence {
     Down,
 }
 
-/// Records in the catalog that the site is fenced (`Up`) or open (`Down`). Fails if `expected_id` is given and is not
-/// the catalog's id, so that the wrong site is not changed. Only the id tells the old site from the new one: they have
-/// the same `--key` and cluster name, and may have had the same address.
+/// Records in the catalog that the site is fenced (`Up`) or open (`Down`).
+///
+/// Fails if `expected_id` is given and is not the catalog's id. Only the id tells the old site from the new one,
+/// because they have the same `--key` and cluster name, and may have had the same address.
 pub(crate) async fn set_fence(
     cx: &Context,
     cluster: &str,

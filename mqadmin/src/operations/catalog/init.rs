@@ -30,7 +30,6 @@ pub(crate) struct Init<'i> {
     pub(crate) without: &'i [String],
 }
 
-/// Where the catalog's entries came from.
 pub(crate) enum Origin {
     /// Merged from the local settings of the sets.
     Merged,
@@ -60,8 +59,6 @@ struct InitSnapshot {
 }
 
 impl Init<'_> {
-    /// Builds the catalog, publishes it at the name servers, and admits each set. If an intact catalog exists, only
-    /// admits the remaining sets.
     pub(crate) async fn run(&self, cx: &Context) -> Result<Initialized, Failure> {
         let snapshot = self.take_snapshot(cx).await?;
         self.check_names(&snapshot)?;
@@ -226,7 +223,6 @@ impl Init<'_> {
         }
     }
 
-    /// Uploads the entries to the name servers as a draft, and then makes the draft the catalog.
     async fn publish(
         &self,
         cx: &Context,
@@ -269,8 +265,8 @@ impl Init<'_> {
             failures: Vec::new(),
         };
         for set in sets.iter().filter(|set| !set.is_member()) {
-            // Once the catalog exists, a set that starts without having joined serves no clients. So a set that
-            // `serves` has been running since before.
+            // A set that starts after the catalog was created serves no clients until it joins. So a set that `serves`
+            // must have started earlier.
             let outcome = if set.settings.report.serves {
                 set.join(cx, self.prefer).await
             } else {
@@ -362,8 +358,8 @@ impl InitSnapshot {
         ))
     }
 
-    /// Rebuilds the entries from the copy at the set `newest`, or from the name servers' catalog if that is newer. The
-    /// settings of a set without a copy are merged in. Those of the other sets are only compared with the entries.
+    /// Rebuilds the entries from the copy at the set `newest`, or from the name servers' catalog if that is newer. Sets
+    /// without a copy have their settings merged in. Sets with a copy are only compared with the entries.
     fn rebuild(&self, newest: &Candidate, prefer: &[String]) -> Result<(Origin, Merge), Failure> {
         let (source, mut values) = match &self.catalog {
             Some(published)
@@ -425,7 +421,7 @@ fn is_user(key: &str) -> bool {
     matches!(Kind::split(key), Some((Kind::User, _)))
 }
 
-/// The revision, or `ABSENT`, which is below all revisions.
+/// `ABSENT` is below all revisions.
 fn revision_of(version: Option<&Version>) -> i64 {
     version.map_or(ABSENT, |version| version.revision)
 }
@@ -455,8 +451,6 @@ fn record_differences_from_copy(merge: &mut Merge, set: &Candidate) {
             }
             continue;
         };
-        // `Some(None)`: both have the same value. `Some(Some(_))`: they differ. `None`: the rebuilt catalog lacks the
-        // key.
         match SourceValue::at(catalog, key).map(|shared| shared.describe_difference(&local)) {
             Some(None) => {}
             Some(Some(detail)) => merge.record_difference(key, detail, Some("taken from catalog")),

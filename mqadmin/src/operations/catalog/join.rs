@@ -1,6 +1,4 @@
 //! `cluster join`: merges a set's local settings into the catalog, and then admits the set at the resulting version.
-//!
-//! `cluster init` does its own merging, and uses `Candidate` to read and admit the sets.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -120,9 +118,9 @@ impl Candidate {
     /// Merges the set's settings into the catalog, and admits the set. `prefer` names the side that wins a conflict:
     /// the set or the catalog.
     ///
-    /// A set that has already joined may join again, in order to keep topics that the catalog has deleted. If a set has
-    /// stored messages of a topic after its deletion, it leaves the deletion pending. The second join merges nothing,
-    /// but makes the set skip such deletions.
+    /// A member may join again, in order to keep topics that the catalog has deleted. A set leaves a deletion pending
+    /// if it has stored messages of the topic since. The second join merges nothing, but makes the set skip such
+    /// deletions.
     pub(crate) async fn join(&self, cx: &Context, prefer: &[String]) -> Result<Joined, Failure> {
         let cluster = &self.master.cluster;
         // If the set uses access control, the name servers must too, because the catalog will hold its passwords. An
@@ -201,8 +199,8 @@ impl Candidate {
         Ok(merge)
     }
 
-    /// Asks the set's master to follow the catalog from `version` on. `merged` is the state of the set's settings on
-    /// which that version is based. The master refuses with a conflict if its settings have changed since.
+    /// Asks the set's master to follow the catalog from `version` on. `merged` holds the set's settings as they were
+    /// merged into that version. The master refuses with a conflict if its settings have changed since.
     pub(super) async fn admit(
         &self,
         cx: &Context,

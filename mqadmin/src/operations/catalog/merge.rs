@@ -1,9 +1,7 @@
 //! Merges the local settings of broker sets into the entries of the catalog, and lists where they differ. The user
 //! resolves conflicts with `--prefer`.
 //!
-//! `Merge::of_sets` builds a first catalog, and `Merge::add` merges one more set into existing entries. Neither fails
-//! on a conflict. They record it as a `Difference` without an outcome, so that `refuse_conflicts` can report all
-//! conflicts together.
+//! Merging does not fail on a conflict, but records it, so that `refuse_conflicts` can report all conflicts together.
 //!
 //! A topic's entry has a placement for each set that hosts it (`sets`), and lists the sets whose placement was removed
 //! (`left`).
@@ -62,7 +60,7 @@ pub(super) struct Merge {
 }
 
 impl Merge {
-    /// Builds a first catalog from the union of the sets' settings. If values differ, the first set in `prefer` wins.
+    /// Builds a first catalog from the union of the sets' settings.
     pub(super) fn of_sets(sets: &[Source<'_>], prefer: &[String]) -> Result<Self, Failure> {
         let mut merge = Self::default();
         for key in BTreeSet::from_iter(sets.iter().flat_map(|set| set.values.keys())) {
@@ -98,8 +96,8 @@ impl Merge {
         Ok(merge)
     }
 
-    /// Merges one more set into the entries. Its users are never added: its store may come from an old backup, and
-    /// adding them would bring deleted users back.
+    /// Merges one more set into the entries. The set's users are never added, because a store from an old backup would
+    /// bring deleted users back.
     pub(super) fn add(&mut self, set: Source<'_>, prefer: &[String]) -> Result<(), Failure> {
         let before = self.values.clone();
         let catalog = Source {
@@ -126,7 +124,7 @@ impl Merge {
         Ok(())
     }
 
-    /// Merges a setting that the set has and the catalog lacks. An outcome of `None` is a conflict.
+    /// Merges a setting that the set has and the catalog lacks.
     fn merge_local_only(&mut self, local: SourceValue<'_>, prefer: &[String]) {
         // A group with default settings gets an entry only when an operator changes it.
         if local.is_default_group() {
@@ -191,9 +189,9 @@ impl Merge {
         Ok(())
     }
 
-    /// Chooses among `variants`, the values that several sources have for one key. If all are equivalent, returns the
-    /// first. Otherwise records the difference, and returns the value of the source that comes first in `prefer`, or
-    /// `None` if `prefer` names none of them.
+    /// Chooses among the values that several sources have for one key. If all are equivalent, returns the first.
+    /// Otherwise records the difference, and returns the value of the source that comes first in `prefer`. `None` if
+    /// `prefer` names none of the sources.
     fn choose<'v>(
         &mut self,
         variants: &[SourceValue<'v>],
@@ -242,7 +240,7 @@ impl Merge {
 }
 
 /// Merges a set's local topic into the catalog's entry. The set's placement is added if the entry lists the set in
-/// neither `sets` nor `left`. With `set_wins`, its placement and attributes replace those of the entry.
+/// neither `sets` nor `left`. With `set_wins`, the set's placement and attributes replace those of the entry.
 pub(super) fn merge_topic(entry: &mut TopicEntry, local: TopicEntry, set: &str, set_wins: bool) {
     let is_new = !entry.sets.contains_key(set) && !entry.left.contains(set);
     // Placements must not change while a resize has paused the topic, because the resize relies on them.
@@ -295,13 +293,13 @@ impl<'v> SourceValue<'v> {
         decode_topic(self.key, self.value)
     }
 
-    /// Whether this is a topic with placements. System, retry and dead-letter topics have none.
+    /// System, retry and dead-letter topics have no placements.
     pub(super) fn is_placed_topic(&self) -> bool {
         matches!(Kind::split(self.key), Some((Kind::Topic, name)) if has_placements(name))
     }
 
-    /// Whether this is a group with default settings. Brokers create such groups automatically, so such a group says
-    /// nothing about an operator's intent.
+    /// Brokers create groups with default settings automatically, so such a group says nothing about an operator's
+    /// intent.
     pub(super) fn is_default_group(&self) -> bool {
         self.kind() == Some(Kind::Group) && *self.value == GroupEntry::default().encode()
     }
@@ -318,7 +316,7 @@ impl<'v> SourceValue<'v> {
         })
     }
 
-    /// Describes how the two values differ. `None` if they are equivalent.
+    /// `None` if the two values are equivalent.
     pub(super) fn describe_difference(&self, other: &Self) -> Option<String> {
         if self.value == other.value {
             return None;

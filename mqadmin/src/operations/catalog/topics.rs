@@ -22,7 +22,7 @@ use crate::queries::placements::{
 const ROUTE_TIMEOUT: Duration = Duration::from_secs(5);
 const ROUTE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The planned topic configuration, by set name.
+/// By set name.
 pub(crate) type PlannedConfigs = BTreeMap<String, TopicConfig>;
 
 /// A topic's current state across the cluster, read in order to plan a change.
@@ -34,7 +34,6 @@ pub(crate) struct PlacedTopic {
     /// The access error that prevented reading the catalog's entry. An account may be allowed to create a topic but not
     /// to read it.
     pub(crate) denial: Option<Error>,
-    /// The brokers or the cluster that the command line selects.
     target: Target,
 }
 
@@ -64,8 +63,8 @@ impl PlacedTopic {
         }))
     }
 
-    /// Those sets of the target that have the topic, or are active and so may get it. Each comes with the topic's
-    /// current configuration there.
+    /// The target's sets that have the topic, or are active and so may get it, each with the topic's current
+    /// configuration there.
     pub(crate) fn sets(&self) -> impl Iterator<Item = (&str, Option<&FullTopic>)> {
         self.target
             .sets_in(&self.catalog)
@@ -82,7 +81,7 @@ impl PlacedTopic {
             .collect()
     }
 
-    /// Reads the topic's attributes from the catalog. `None` if the request fails or there is no entry.
+    /// `None` if the request fails, or if the catalog has no entry for the topic.
     pub(crate) async fn fetch_attributes(&self, cx: &Context, name: &str) -> Option<Attributes> {
         Some(
             cx.admin
@@ -185,7 +184,6 @@ pub(crate) fn no_active_set() -> Failure {
     )
 }
 
-/// Deletes a topic at all sets. Waits until they have applied the deletion and the topic's route is gone.
 pub(crate) async fn delete(
     cx: &Context,
     catalog: &CatalogView,
@@ -212,7 +210,7 @@ pub(crate) async fn delete(
     Ok(applied)
 }
 
-/// Waits until the topic's route lists no set of this cluster, which happens when the masters register again.
+/// The route drops a set when its master registers again.
 async fn wait_for_route_removal(cx: &Context, catalog: &CatalogView, topic: &str) {
     while cx.admin.topic_route(topic).await.is_ok_and(|route| {
         route
