@@ -28,7 +28,7 @@ pub struct Brokers {
     /// Since when this name server has been receiving heartbeats without a long gap.
     pub(super) awake_since_ms: i64,
     pub(super) sets: BTreeMap<String, BTreeMap<i64, Broker>>,
-    /// By set name: the set's epoch, and when this name server learned of it (ms). That time stands for the time of the
+    /// By set name: the set's epoch, and when this name server learned of it (ms), which approximates the time of the
     /// election.
     pub(super) epochs: BTreeMap<String, (i64, i64)>,
     pub(super) requested_masters: BTreeMap<String, RequestedMaster>,
@@ -49,8 +49,8 @@ pub(super) struct RequestedMaster {
 #[derive(Debug)]
 pub(super) struct Broker {
     pub(super) heartbeat: Heartbeat,
-    /// Only for a broker with `quickFailover`. `hear` clears it, and the handler then sets it again with
-    /// `Brokers::watch` in `suspicion.rs`.
+    /// Set only for a broker with `quickFailover`. `hear` clears it, and the handler sets it again with
+    /// `Brokers::watch`.
     pub(super) failover_watch: Option<FailoverWatch>,
     pub(super) health: MemberHealth,
     alive_until_ms: i64,
@@ -153,7 +153,6 @@ impl Brokers {
                 .ok_or_else(|| Refused::InSync(list.chars().take(64).collect()))
         });
         let in_sync = in_sync.transpose()?;
-        // Refuse a second store under this `brokerId` while the first is alive, unless the Raft state names the second.
         let previous = self.sets.get(set).and_then(|brokers| brokers.get(&id));
         let same_store = previous.filter(|broker| broker.member.store == report.store_id);
         if let Some(other) = previous
@@ -167,8 +166,8 @@ impl Brokers {
                 addr: other.member.addr.clone(),
             });
         }
-        // Carry state over from this store's previous heartbeat. If a second store has claimed the same id since then,
-        // this heartbeat shows that both stores are running.
+        // If a second store has claimed this id since the previous heartbeat, this heartbeat shows that both stores are
+        // running.
         let duplicate = same_store
             .and_then(|broker| broker.duplicate)
             .and(Some(DuplicateStore::Concurrent));
@@ -222,8 +221,8 @@ impl Brokers {
         Ok(())
     }
 
-    /// Whether the sender of `report` may take its role as master or slave. `set` is the Raft state that assigns the
-    /// role. Call this after recording the report.
+    /// Whether the sender of `report` may take the role, master or slave, that `set` assigns to it. Call this after
+    /// recording the report.
     pub(crate) fn may_take_role(&self, report: &ReportMemberRequest<'_>, set: &BrokerSet) -> bool {
         let id = report.broker_id;
         let is_other_store = set
@@ -233,9 +232,9 @@ impl Brokers {
         // A master's store may have been rolled back, for example to a disk snapshot from before its election. The
         // broker must then wait for the next election, or it would lead the same epoch again with an old log.
         //
-        // A rolled-back master and a newly elected one both report a `newest_epoch` below the set's epoch. But only the
-        // rolled-back one has reported the set's epoch before. The recorded heartbeat keeps the highest epoch ever
-        // reported, so `has_lost_role` tells the two apart.
+        // A rolled-back master and a newly elected one both report a `newest_epoch` below the set's epoch, but only the
+        // rolled-back one has reported the set's epoch before. `has_lost_role` can tell them apart, because the
+        // recorded heartbeat keeps the highest epoch ever reported.
         let sender = self
             .sets
             .get(report.broker_name)
@@ -246,9 +245,9 @@ impl Brokers {
         !is_other_store && !has_forgotten_election
     }
 
-    /// Notes a heartbeat that was [`Refused::Twice`]. Returns whether its sender seems to replace the broker that is
-    /// recorded under the same id: both have the same address, and the recorded one has been silent since the sender
-    /// appeared. The sender then only has to wait until that broker times out.
+    /// Notes a heartbeat that was [`Refused::Twice`]. Returns whether its sender seems to replace the recorded broker:
+    /// both have the same address, and the recorded broker has been silent since the sender appeared. The sender then
+    /// only has to wait until that broker times out.
     pub(super) fn record_duplicate(&mut self, report: &ReportMemberRequest<'_>) -> bool {
         let set = self.sets.get_mut(report.broker_name);
         set.and_then(|brokers| brokers.get_mut(&report.broker_id))

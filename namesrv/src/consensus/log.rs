@@ -191,7 +191,7 @@ pub enum LogError {
 /// What to do if the synced part of the log is damaged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum IfDamaged {
-    /// Fail to start. Used if there is no peer to copy the log from, so that only an operator can decide to discard it.
+    /// Fail to start, so that an operator decides whether to discard the log. Used if there is no peer to copy it from.
     Refuse,
     /// The file is renamed, and the name server joins its peers as a new member.
     Rejoin,
@@ -286,12 +286,11 @@ impl Log {
             }
             Some(_) => {}
         }
-        // Rewrite the file at startup, which also drops torn records.
+        // Rewriting the file also drops torn records.
         let disk_space = DiskSpace::new(path.clone());
         if let Err(error) = writer.replace(&content.records()) {
             disk_space.record_if_full(error).map_err(io_error)?;
-            // The disk is full, which does not prevent the start. Clear the failure, so that the first write retries
-            // the rewrite.
+            // A full disk does not prevent the start. Clear the failure, so that the first write retries the rewrite.
             writer.failure = None;
         }
         Ok(Self {
@@ -328,8 +327,8 @@ impl Log {
         oldest.is_some_and(|start| start.elapsed() > STALLED_AFTER)
     }
 
-    /// How long the last fsynced write took. It estimates the time to store a vote. Snapshot writes are excluded, since
-    /// they are much larger.
+    /// How long the last fsynced write took, as an estimate of the time to store a vote. Snapshots are excluded,
+    /// because they are much larger.
     pub(super) fn sync_time(&self) -> Duration {
         *self.sync_time.lock()
     }

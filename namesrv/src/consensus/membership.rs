@@ -68,7 +68,7 @@ impl Consensus {
             ending = self.renew_when_needed() => ending,
             ending = self.wait_until_superseded() => ending,
             reason = self.run_raft() => Ending::storage_failure(reason),
-            // These two futures track whether this name server's routes may be stale. They never end.
+            // These two futures never end.
             () = self.watch_sets() => return,
             never = self.watch_orders() => match never {},
         };
@@ -151,8 +151,7 @@ impl Consensus {
     }
 
     /// In each round the leader commits the changes that the brokers' heartbeats call for. Followers only record when
-    /// they first saw each set's epoch (`Brokers::learn`), which they need if they become leader. Returns the reason if
-    /// Raft stops.
+    /// they first saw each set's epoch, in case they become leader. Returns the reason if Raft stops.
     async fn run_rounds(&self, raft: &Raft<Types>) -> String {
         let (mut metrics, mut leader) = (raft.metrics(), None);
         loop {
@@ -248,8 +247,8 @@ impl Consensus {
             self.rejoin_reason.send_replace(Some(cause));
             return Ok(());
         }
-        // `check_slot` reports nothing while there is no leader, or if this is a new incarnation already. So the slot
-        // may still have its former member.
+        // The slot may still have its former member, because `check_slot` reports nothing while there is no leader, or
+        // if this name server is already a new incarnation.
         let has_predecessor = members
             .iter()
             .any(|(id, server)| ServerId::from_raft_id(*id) == self.id && *server != self.identity);
@@ -330,7 +329,6 @@ impl Consensus {
         hellos: &BTreeMap<ServerId, Hello>,
     ) -> Result<(), String> {
         let servers = members_in(hellos);
-        // If any peer is a new incarnation, every peer must run a release that can address incarnations.
         if hellos.iter().any(|(id, hello)| hello.member(*id) != id.0) {
             check_peers_support_incarnations(hellos)?;
         }
@@ -422,10 +420,9 @@ impl Consensus {
         })
     }
 
-    /// The commands that the brokers' heartbeats call for.
     fn pending_commands(&self) -> Vec<Command> {
         let (now_ms, mut brokers) = (self.now_ms(), self.brokers.lock());
-        // The 0 is the time since which this name server has received heartbeats: its start.
+        // The 0 says that this name server has received heartbeats since its start.
         self.state_machine
             .read(|sets| brokers.news(sets, now_ms, 0, self.allows_unclean_election))
     }

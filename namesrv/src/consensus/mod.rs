@@ -4,20 +4,10 @@
 //! Only this folder uses the Raft library, openraft. For elections, read [`state`], `heartbeats`, `commands` and
 //! `decide`, in that order.
 //!
-//! Terms about name servers:
-//! - A *slot* (`ServerId`) is a name in the list of peers, such as `n0`. The first member in a slot has the slot's
-//!   number as its Raft id.
-//! - An *incarnation* is a later member in a slot, with a random Raft id. A name server that has lost its log returns
-//!   as a new incarnation. It has forgotten its votes, so under its old id it could vote twice in a term.
-//! - A *hello* is a name server's description of itself and of its group.
-//! - A *store id*, or *store* for short, identifies the data on the disk of a name server or broker, so that a wiped
-//!   server is not mistaken for its former self.
+//! The first member in a slot (`ServerId`) has the slot's number as its Raft id, and an incarnation has a random one. A
+//! name server that has lost its log needs a new id, because it has forgotten its votes and could vote twice in a term.
 //!
-//! Terms about brokers:
-//! - An *intact* broker still has every message that it has acknowledged. After a power cut, a broker no longer counts
-//!   as intact.
-//! - An *unclean* election may lose acknowledged messages.
-//! - A master *hands over* when it gives up its role voluntarily, so that a slave can be elected.
+//! An *unclean* election may lose acknowledged messages. After a power cut, a broker no longer counts as intact.
 
 mod answers;
 mod campaign;
@@ -86,7 +76,7 @@ openraft::declare_raft_types!(
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ServerIdentity {
-    /// The store id. It is random and is created with the log, so it changes if the name server loses its log.
+    /// Random, and created with the log, so it changes if the name server loses its log.
     store: String,
 }
 
@@ -144,8 +134,7 @@ pub(crate) struct Consensus {
     catalog_server: CatalogServer,
     leadership_check: tokio::sync::Mutex<Option<catalog::LeadershipCheck>>,
     stopped: CancellationToken,
-    /// When the election timer was last reset. It is reset, for example, when a message from the leader arrives or a
-    /// vote is granted.
+    /// When the election timer was last reset, for example by a message from the leader or by granting a vote.
     election_timer_start: Mutex<Instant>,
     /// The sets that are in doubt, as `routes.rs` defines it.
     sets_with_uncertain_master: ArcSwap<BTreeSet<String>>,
@@ -180,7 +169,6 @@ impl Consensus {
             Some(folder) => folder,
             None => Arc::new(open_real_folder(&path)?),
         };
-        // A damaged log can be replaced by a copy from the peers, but a single name server has no peers.
         let if_damaged = match peers.ids().count() {
             1 => IfDamaged::Refuse,
             _ => IfDamaged::Rejoin,

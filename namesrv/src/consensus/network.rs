@@ -78,7 +78,6 @@ pub(super) struct Hello {
 }
 
 impl Hello {
-    /// The sender's Raft id.
     pub(super) fn member(&self, slot: ServerId) -> u64 {
         self.member.unwrap_or(slot.0)
     }
@@ -168,8 +167,7 @@ pub(super) enum PeerCallError {
 pub(super) struct Network {
     client: Client,
     peers: Arc<Peers>,
-    /// The members that did not answer last time. A failure is logged only when a member stops answering, not at every
-    /// retry.
+    /// The members that did not answer last time, so that a failure is logged once and not at every retry.
     unresponsive: Arc<Mutex<BTreeSet<u64>>>,
 }
 

@@ -1,9 +1,9 @@
-//! Lets a name server whose Raft log is lost or outdated *renew* it: it starts an empty log as a new
+//! Lets a name server *renew* a lost or outdated Raft log: it starts an empty log as a new
 //! [incarnation](ServerId::new_incarnation). `membership` describes how the leader then admits it.
 //!
 //! A name server learns from the leader that it must rejoin: `check_slot` examines the leader's `Hello`, and
-//! `has_lost_entries` examines each of the leader's append requests. Their callers set `rejoin_reason`. That wakes
-//! `renew_when_needed`, after which the name server restarts.
+//! `has_lost_entries` examines each append request. Their callers set `rejoin_reason`, which wakes `renew_when_needed`.
+//! The name server then restarts.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -35,9 +35,8 @@ impl fmt::Display for RejoinReason {
 }
 
 impl Consensus {
-    /// Returns a reason to rejoin if the leader lists a different member in this name server's slot. Members are
-    /// compared by Raft id and by store id. So a name server that has lost its log differs from its former self, even
-    /// under the same Raft id.
+    /// Returns a reason to rejoin if the leader lists a different member in this name server's slot. Store ids are
+    /// compared too, so a name server that has lost its log differs from its former self even under the same Raft id.
     pub(super) fn check_slot(
         &self,
         local_membership: &StoredMembership<u64, ServerIdentity>,
@@ -65,9 +64,8 @@ impl Consensus {
             .then_some(RejoinReason::Replaced)
     }
 
-    /// Whether this member's log has lost entries. The leader that sent `append` reports that this member has
-    /// acknowledged the entries up to `acknowledged_index`. If the log is shorter now, it has lost entries, unless a
-    /// later leader has truncated it.
+    /// Whether this member's log ends before `acknowledged_index`, which it has acknowledged to the leader that sent
+    /// `append`. Returns `false` if there is a later leader, which may have truncated the log.
     pub(super) fn has_lost_entries(
         &self,
         append: &AppendEntriesRequest<Types>,

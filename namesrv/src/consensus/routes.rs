@@ -81,9 +81,9 @@ impl Consensus {
     /// Keeps the sets in doubt (`sets_with_uncertain_master`) up to date. Never returns.
     ///
     /// Without a Raft leader, this name server learns of no elections. A set's route is still safe while all its
-    /// in-sync brokers send heartbeats here. If one of them is silent, the set is in doubt, because the route may be
-    /// useless. Either the master is waiting for the silent broker and accepts no messages, or the other name servers
-    /// have changed the set's master or in-sync set.
+    /// in-sync brokers send heartbeats here. If one of them is silent, the route may be useless: either the master is
+    /// waiting for the silent broker and accepts no messages, or the other name servers have changed the set's master
+    /// or in-sync set.
     pub(super) async fn watch_sets(&self) {
         let heartbeat_timeout_ms = self.brokers.lock().heartbeat_timeout_ms;
         loop {
