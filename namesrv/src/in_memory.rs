@@ -1,4 +1,4 @@
-//! A name server without sockets and threads, for the simulation in the crate of the broker.
+//! A name server without sockets and threads, for the broker's simulation.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -16,7 +16,7 @@ pub const MAX_TEXT: usize = 255;
 #[serde(transparent)]
 pub struct Sets(BTreeMap<String, BrokerSet>);
 
-/// The replicated state of one broker set. Each epoch has one master.
+/// The replicated state of one broker set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BrokerSet {
     /// Increases with each election of a master; 0 before the first.
@@ -25,7 +25,7 @@ pub struct BrokerSet {
     pub master: Option<i64>,
     /// Increases with each election, and each change of the in-sync set or of a member's store.
     pub version: i64,
-    /// The in-sync set: the members that have every acknowledged message. It includes the master.
+    /// The members that have every acknowledged message, including the master.
     pub in_sync: BTreeSet<i64>,
     /// By `brokerId`.
     pub members: BTreeMap<i64, Member>,
@@ -189,8 +189,8 @@ impl Sets {
     }
 }
 
-/// Whether a name or address may be stored. Control characters are refused because each takes six bytes in JSON, so the
-/// whole state might no longer fit into a frame.
+/// Control characters are refused because each takes six bytes in JSON, so the whole state might no longer fit into a
+/// frame.
 pub(super) fn is_valid_text(text: &str) -> bool {
     (1..=MAX_TEXT).contains(&text.len()) && !text.chars().any(char::is_control)
 }

@@ -34,9 +34,9 @@ pub(super) struct Storage {
     /// Whether a purge waits for the snapshot that replaces its entries. openraft's test suite purges without a
     /// snapshot.
     pub(super) awaits_snapshots: bool,
-    /// This member's Raft id, if it has peers. After a restart, the storage reports this member as a mere candidate
-    /// even if it was the leader, so it has to win another term. Otherwise openraft would let it resume its term, and
-    /// a leader whose disk was restored from an older copy would reuse the ids of entries that are already committed.
+    /// This member's Raft id, if it has peers. After a restart, the storage reports a former leader as a candidate, so
+    /// that it has to win another term. Otherwise openraft would let it resume its term, and a leader whose disk was
+    /// restored from an older copy would reuse the ids of committed entries.
     pub(super) forgets_victory_of: Option<u64>,
 }
 
@@ -67,7 +67,6 @@ impl RaftLogReader<Types> for Storage {
         let mut bytes = 0;
         let fits = |entry: &&Entry<Types>| {
             let has_room = bytes < FULL_APPEND_BYTES;
-            // Only catalog commands can be large, so only they are counted.
             bytes += catalog_bytes(entry);
             has_room
         };

@@ -46,7 +46,7 @@ impl Brokers {
         }
     }
 
-    /// Starts the time that a broker has for reconnecting, if it sent its heartbeats on this connection.
+    /// Starts the reconnect timeout of each broker that sent its heartbeats on this connection.
     pub fn connection_closed(&mut self, connection: u64, now: i64) {
         let brokers = self.sets.values_mut().flat_map(BTreeMap::values_mut);
         for watch in brokers.filter_map(|broker| broker.failover_watch.as_mut()) {
@@ -75,8 +75,7 @@ impl Brokers {
     /// Whether a broker has been silent or disconnected for too long.
     ///
     /// If this name server is itself stalled or cut off, all brokers seem silent. So a broker's silence counts only
-    /// while heartbeats of other brokers arrive. That period begins at `awake_since_ms`, when the last gap longer than
-    /// `MAX_HEARTBEAT_GAP_MS` ended. It ends at `last_report_ms`, the latest heartbeat of any broker.
+    /// while heartbeats of other brokers arrive, that is, from `awake_since_ms` to `last_report_ms`.
     pub(super) fn is_suspected(&self, broker: &Broker) -> bool {
         let passed_since = |then: i64| self.last_report_ms - then.max(self.awake_since_ms);
         broker.failover_watch.is_some_and(|watch| {
@@ -125,8 +124,8 @@ impl Brokers {
             .filter(|(id, broker)| Some(*id) != set.master && !self.is_suspected(broker))
             .collect();
         // The new master needs a slave to replicate to, normally a second member of the new in-sync set. A *standby*
-        // will do too: a member that is out of sync only because its disk is slow. It still replicates, and the new
-        // master takes it back in if it has too few slaves.
+        // will do too: a member that is out of sync only because its disk is slow. A standby still replicates, and a
+        // master with too few slaves takes it back into the in-sync set.
         let has_standby =
             others.len() > 1 && others.iter().any(|(_, slave)| slave.health.is_slow(now));
         let others = others
@@ -134,7 +133,6 @@ impl Brokers {
             .map(|(id, slave)| (*id, &slave.heartbeat))
             .collect();
         let decision = elect_successor(set, &others, None);
-        // Elect early only if no message is lost, and the new master has a slave to replicate to.
         matches!(
             &decision,
             Decision::Elect { in_sync, may_lose_messages: false, .. } if in_sync.len() > 1 || has_standby

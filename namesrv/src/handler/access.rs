@@ -7,8 +7,8 @@
 //!   `check_access`.
 //! * Any other code: nobody.
 //!
-//! Without `aclEnable`, the name server may be relying on a firewall. The gateway bypasses that firewall. So the
-//! gateway's clients may use only `PUBLIC_CODES`, unless the brokers admit anybody too.
+//! Without `aclEnable`, the name server may be relying on a firewall, which the gateway bypasses. So the gateway's
+//! clients may use only `PUBLIC_CODES`, unless the brokers admit anybody too.
 
 use std::sync::Arc;
 
@@ -89,11 +89,11 @@ pub(crate) fn settings(config: &NamesrvConfig) -> AclSettings {
     }
 }
 
-/// Watches the catalogs, and makes their users of type `Super` admin accounts of this name server, so that an operator
-/// has one password for brokers and name servers.
+/// Makes the catalogs' users of type `Super` admin accounts of this name server, so that an operator has one password
+/// for brokers and name servers.
 pub(crate) async fn follow_administrators(state: Arc<State>) {
-    // There is nothing to do without access control or catalogs. With `has_broker_users`, this name server already gets
-    // these users from the user file of the broker in its process.
+    // With `has_broker_users`, this name server already gets these users from the user file of the broker in its
+    // process.
     let (Some(access), Some(consensus), false) =
         (&state.access, &state.consensus, state.has_broker_users)
     else {
@@ -159,8 +159,8 @@ impl State {
             && SigningKey::new(secret).verify(request.ext.iter(), &request.body, field(SIGNATURE))
     }
 
-    /// Without access control, a client of the gateway is trusted only if the brokers are unprotected too. There must
-    /// be at least one broker set, and each must have registered as admitting anybody (`open_sets`).
+    /// Without access control, a client of the gateway is trusted only if there is at least one broker set, and every
+    /// set admits anybody.
     fn refuses_gateway_client(&self, connection: &Connection) -> bool {
         if source_of(connection).gateway_client.is_none() {
             return false;

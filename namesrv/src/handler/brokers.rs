@@ -59,8 +59,8 @@ impl State {
                 tracing::warn!("registration of {broker} at {addr} refused: {refused}");
                 Refusal::error(refused)
             })?;
-        // Until it learned of its election, this master registered under its configured id. That may have pushed a
-        // slave out of the registry, because the broker configured as 0 borrows the master's id while it is a slave.
+        // Until it learned of its election, this master registered under its configured id, which may have displaced a
+        // slave.
         if header.broker_id == 0 && request.ext.contains(MASTER_EPOCH) {
             registry.restore_displaced_slave(header.broker_name, header.broker_addr);
         }
@@ -123,8 +123,8 @@ impl State {
         Ok(())
     }
 
-    /// The address of the master that the sender replaces. `None` unless the sender registers as master while another
-    /// master of its set is still registered.
+    /// The address of the master that the sender replaces, if the sender registers as master while another master of
+    /// its set is still registered.
     fn replaced_master(
         &self,
         header: &RegisterBrokerRequest<'_>,
@@ -218,8 +218,7 @@ impl State {
     }
 
     pub(super) fn cluster_info(&self, request: &Command) -> Command {
-        // The JSON dialect depends only on the configuration. As in RocketMQ, the client's version is ignored for this
-        // request.
+        // As in RocketMQ, the client's version does not affect the JSON dialect of this answer.
         let flavour = if self.config.get().standard_json_for_all {
             Flavour::Standard
         } else {
@@ -233,7 +232,6 @@ impl State {
         self.add_fingerprints(request, success(request).with_body(info.to_json(flavour)))
     }
 
-    /// The result is marked as in doubt if this name server has just started, or may have missed an election.
     pub(super) fn topology(&self) -> Topology {
         let sets = self.view.cluster_info().broker_addr_table;
         let mut topology = Topology::default();

@@ -11,8 +11,8 @@ use super::State;
 use crate::registry::Registry;
 
 impl State {
-    /// Stores the fingerprint from the registration `request`. If `addr` had none yet, also removes the fingerprints of
-    /// brokers that are no longer registered.
+    /// Stores the fingerprint from a registration. If `addr` had none yet, also removes the fingerprints of brokers
+    /// that are no longer registered.
     pub(super) fn record_fingerprint(&self, addr: &str, request: &Command, registry: &Registry) {
         let mut by_address = self.fingerprints.write();
         let Some(fingerprint) = request.ext.get(FINGERPRINT_FIELD) else {

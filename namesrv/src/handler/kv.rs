@@ -19,7 +19,8 @@ pub(super) const GET_KV_CONFIG_BY_VALUE: i32 = 217;
 /// In RocketMQ 3.x, this request code deletes the keys that have a given value.
 pub(super) const DELETE_KV_CONFIG_BY_VALUE: i32 = 218;
 
-/// Whether a request with code 217 or 218 is one of the 3.x requests above. Only those have a `namespace` field.
+/// Whether a request with code 217 or 218 is a 3.x request. The 5.x requests with these codes have no `namespace`
+/// field.
 pub(super) fn is_by_value(request: &Command) -> bool {
     request.ext.get("namespace").is_some()
 }

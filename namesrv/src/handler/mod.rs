@@ -47,8 +47,8 @@ const MAX_INLINE_ENTRIES: usize = 500;
 /// "system busy".
 const MAX_POSTPONED_ANSWER_BYTES: usize = 16 << 20;
 
-/// For at most this long after its start, a name server delays route lookups until the elected masters have registered.
-/// This time is below the clients' timeout of 3 s.
+/// The longest time after its start for which a name server delays route lookups until the elected masters have
+/// registered. It is below the clients' timeout of 3 s.
 const WARM_UP: Duration = Duration::from_millis(2_500);
 
 /// The remark that RocketMQ's clients expect with the response code `SYSTEM_BUSY`.
@@ -229,7 +229,7 @@ impl State {
         }
     }
 
-    /// Returns the answer, or `None` if the request would have to wait.
+    /// Returns `None` if the request would have to wait.
     fn answer(
         &self,
         request: &Command,
@@ -297,8 +297,6 @@ impl State {
             request::GET_KV_CONFIG => self.get_kv(request),
             request::DELETE_KV_CONFIG => self.delete_kv(request),
             request::GET_KVLIST_BY_NAMESPACE => self.list_kv(request),
-            // RocketMQ 5.x reuses these two codes for other requests, which have no `namespace` field. `is_by_value` is
-            // false for those, so they are refused as not supported.
             kv::GET_KV_CONFIG_BY_VALUE if kv::is_by_value(request) => self.get_kv_by_value(request),
             kv::DELETE_KV_CONFIG_BY_VALUE if kv::is_by_value(request) => {
                 self.delete_kv_by_value(request)
@@ -325,8 +323,8 @@ impl State {
 
 impl State {
     /// Waits for the permits to run postponed requests. Returns `None` at once if too many connections wait already.
-    /// Their number is limited because a waiting connection keeps its requests in memory, even after its client has
-    /// gone: nothing reads the socket meanwhile.
+    /// The limit is needed because nothing reads a waiting connection's socket, so its requests stay in memory even
+    /// after its client has gone.
     async fn acquire_slow_permits(&self) -> Option<[SemaphorePermit<'_>; 2]> {
         let waiting = self.waiting_permits.try_acquire().ok()?;
         // The semaphore is never closed.
@@ -410,7 +408,6 @@ impl Service for Handler {
         }
     }
 
-    /// Runs the postponed requests on a blocking thread, once all requests of a socket read are decoded.
     async fn end_of_read(&self, session: &mut Session, answers: &mut Answers<'_>) {
         if session.0.is_empty() {
             return;

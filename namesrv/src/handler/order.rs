@@ -35,8 +35,8 @@ impl State {
         orders
     }
 
-    /// Stores the configuration that an admin tool requests. RocketMQ's tool puts all sets of the cluster into it, in
-    /// arbitrary order. So inactive sets are left out, and the old configuration is kept if the request only reorders
+    /// Stores the configuration that an admin tool requests. RocketMQ's tool lists all sets of the cluster, in
+    /// arbitrary order. So this leaves out inactive sets, and keeps the old configuration if the request only reorders
     /// it.
     pub(super) fn validate_and_store_order(
         &self,
@@ -65,7 +65,6 @@ impl State {
             // file, from which `migrate_orders_to_catalog` moves it later.
             Err(_) => false,
         };
-        // The local file keeps the value only if no catalog has taken it.
         match order.filter(|_| !is_in_catalog) {
             Some(order) => self.kv.put(ORDER_TOPIC_CONFIG, topic, &order),
             None => self.kv.delete(ORDER_TOPIC_CONFIG, topic),

@@ -36,8 +36,7 @@ impl State {
             true => self.order_of(header.topic),
             false => None,
         };
-        // If the client asks for it, the route of an ordered topic also lists the queues at broker sets that are down.
-        // These come from the catalog.
+        // If the client asks for it, the route of an ordered topic also lists the queues of broker sets that are down.
         let mut absent_queues = Vec::new();
         if request.ext.contains(WITH_ABSENT_SETS) {
             absent_queues = self.catalogs().ordered_queues(header.topic);
