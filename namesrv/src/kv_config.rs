@@ -1,5 +1,5 @@
-//! The KV configuration (`KVConfigManager` of RocketMQ 4.9.8): maps namespace and key to a value. A change is written
-//! to the file before readers see it. Reading takes no lock.
+//! The KV configuration (`KVConfigManager` of RocketMQ 4.9.8). A change is written to the file before readers see it.
+//! Reading takes no lock.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -154,8 +154,7 @@ impl KvConfig {
         }
     }
 
-    /// Applies `change` to a copy of the table, writes the copy to the file, and then shows it to readers. A change
-    /// that does not grow the table is allowed even above the size limit.
+    /// A change that does not grow the table is allowed even above the size limit.
     fn change(&self, change: impl FnOnce(&mut Table)) -> Result<(), KvError> {
         let _one_at_a_time = self.write_lock.lock();
         let mut table = (**self.table.load()).clone();

@@ -50,9 +50,9 @@ impl State {
             let joining = is_joining
                 .then_some("this name server has no vote yet: it copies the log of the others");
             problems.add(Impact::NotReady, ProblemKind::Elections, joining);
-            // Without a leader, the name server is only degraded, since routes are still served. Reporting "not ready"
-            // could deadlock a deployment that starts the next name server only when this one is ready: a majority
-            // would never form.
+            // Without a leader, the name server is only degraded, because it still serves routes. If it reported "not
+            // ready", a deployment that starts the next name server only when this one is ready would never reach a
+            // majority.
             let leaderless = consensus
                 .leader()
                 .is_none()

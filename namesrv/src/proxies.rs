@@ -44,8 +44,7 @@ impl Proxies {
         let Ok(mut addr) = report.addr.parse::<SocketAddr>() else {
             return Err("the report of a proxy needs its ip:port in addr".to_owned());
         };
-        // A wildcard address does not identify the proxy. Nor does a loopback address, if the report comes from another
-        // host. Use the IP that the report came from.
+        // A wildcard address does not identify the proxy, nor does a loopback address in a report from another host.
         if addr.ip().is_unspecified() || (addr.ip().is_loopback() && !sender.is_loopback()) {
             addr.set_ip(sender);
         }
@@ -70,8 +69,8 @@ impl Proxies {
         Ok(())
     }
 
-    /// Handles a closed connection. A proxy that used the connection is removed if its last report announced a
-    /// shutdown. Otherwise it stays listed, as away.
+    /// Removes a proxy that used this connection, if its last report announced a shutdown. Otherwise the proxy stays
+    /// listed, as away.
     pub(crate) fn connection_closed(&mut self, connection: u64) {
         self.0.retain(|_, entry| {
             let used_this_connection = entry.connection.take_if(|id| *id == connection).is_some();

@@ -10,13 +10,13 @@ use parking_lot::Mutex;
 /// (cluster name, broker set name).
 type SetName = (Arc<str>, Arc<str>);
 
-/// Maps each absent set to the time (ms) from which it counts as absent. `add` is not given the time, so it stores
-/// `None`, which the next `expire` call fills in.
+/// The time (ms) since which each set counts as absent. It is `None` until the next call of `expire`, because `add` is
+/// not given the time.
 #[derive(Debug, Default)]
 pub(super) struct AbsentSets(Mutex<BTreeMap<SetName, Option<i64>>>);
 
 impl AbsentSets {
-    /// A set that is listed already has its time reset. A new one is ignored if `limit` sets are listed.
+    /// Resets the time of a set that is listed already. Ignores a new set if `limit` sets are listed.
     pub(super) fn add(&self, set: SetName, limit: usize) {
         let mut sets = self.0.lock();
         sets.remove(&set);
@@ -25,7 +25,6 @@ impl AbsentSets {
         }
     }
 
-    /// Gives newly added sets the time `now_ms`, and forgets the sets that have been absent for `retention_ms`.
     pub(super) fn expire(&self, now_ms: i64, retention_ms: i64) {
         self.0
             .lock()

@@ -16,7 +16,7 @@ pub struct Broker {
     name: Arc<str>,
     cluster: Arc<str>,
     generation: AtomicU64,
-    /// This is the standard library's lock: with that of `parking_lot`, this public type would not be `RefUnwindSafe`.
+    /// Not `parking_lot`'s lock, which would keep this public type from being `RefUnwindSafe`.
     members: RwLock<Arc<Members>>,
 }
 

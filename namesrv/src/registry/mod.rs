@@ -3,9 +3,7 @@
 //!
 //! [`Registry`] applies one event at a time, and [`View`] is the current state, readable without the registry's lock.
 //!
-//! As in RocketMQ, a [`Broker`] here is a whole broker set, and a *broker name* is the set's name. Its *members* each
-//! have an address and a broker id. A registration carries the *version* of the member's topic table, which changes
-//! whenever the table does.
+//! Each *member* of a [`Broker`] has an address and a broker id.
 //!
 //! Invariants: every address of a broker is *alive*, that is, currently registered. Every broker has an address, every
 //! cluster has a broker, and every topic has a queue. Topics refer only to registered brokers, and only masters add
@@ -141,7 +139,6 @@ impl Registry {
         (changed, Some(live.version))
     }
 
-    /// Changes brokers and clusters in one step.
     fn change_directory(&self, change: impl FnOnce(&mut Directory)) {
         let mut directory = (*self.view.directory()).clone();
         change(&mut directory);

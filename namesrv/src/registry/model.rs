@@ -172,7 +172,7 @@ impl Model {
                     .entry((*broker).into())
                     .or_insert_with(new_broker)
                     .1;
-                // The address may have changed its id, as a promoted slave does. Drop its old entry.
+                // The address may have changed its id, as a promoted slave does.
                 addrs.retain(|other_id, address| other_id == id || address != addr);
                 is_first_registration |= addrs.insert(*id, (*addr).into()).is_none();
                 let mut version = version(*number);
@@ -197,7 +197,7 @@ impl Model {
                         }
                     }
                 }
-                // This partial registration does not directly follow the stored version, so an update may have been
+                // If a partial registration does not directly follow the stored version, an update may have been
                 // missed. Keep the stored version, so that the next full registration counts as a change.
                 if let Some(known_version) = known_version.filter(|_| is_partial)
                     && version.counter != known_version.counter + 1
@@ -286,8 +286,7 @@ impl Model {
         self.topics.retain(|_, brokers| !brokers.is_empty());
     }
 
-    /// Applies `change` to the registered permission of each of a broker's topics, and makes the result the current
-    /// permission.
+    /// Sets the current permission of each of a broker's topics to `change` of its registered permission.
     fn set_perm(&mut self, broker: &str, change: impl Fn(i32) -> i32) {
         for (topic, brokers) in &mut self.topics {
             if let Some(queue) = brokers.get_mut(broker) {

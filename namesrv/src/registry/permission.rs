@@ -21,7 +21,7 @@ impl Registry {
     }
 
     /// Restores the write bits that `wipe_write_permission` cleared, and returns the same kind of result. RocketMQ
-    /// makes all queues readable and writable instead, which also opens read-only topics and brokers that are being
+    /// instead makes all queues readable and writable, which also opens read-only topics and brokers that are being
     /// drained.
     pub fn add_write_permission(&mut self, broker: &str) -> (usize, Vec<Change>) {
         let wiped = self.write_wiped_topics.remove(broker).unwrap_or_default();
@@ -34,8 +34,8 @@ impl Registry {
         })
     }
 
-    /// Replaces the permission of the broker's queues in each topic with `new_perm(topic, old_perm)`. `write` only
-    /// labels the returned `Change`: `true` for restored, `false` for removed.
+    /// `new_perm` gets the topic and its old permission. `write` only labels the returned `Change`: `true` for
+    /// restored, `false` for removed.
     fn set_permissions(
         &mut self,
         broker: &str,

@@ -42,9 +42,9 @@ impl Registration<'_> {
         self.topics.len() == 1
     }
 
-    /// The version of the topic table to remember. A partial registration carries a single change. If its version does
-    /// not directly follow the known one, an earlier change was missed. The known version is then kept, so that the
-    /// next complete registration counts as changed and is applied in full.
+    /// A partial registration carries a single change, so if its version does not directly follow the known one, an
+    /// earlier change was missed. The known version is then kept, so that the next complete registration counts as
+    /// changed and is applied in full.
     fn version_to_store(&self, known: Option<DataVersion>) -> DataVersion {
         match known {
             Some(known)
@@ -131,8 +131,9 @@ impl Registry {
         members
             .addrs
             .retain(|other, member_addr| *other == id || &**member_addr != addr);
-        // If the set has no member with this broker id yet, ignore the version stored for the address. The registration
-        // of a slave that has become master then counts as new even with the same version, so its topics are stored.
+        // If the set has no member with this broker id yet, ignore the version stored for the address. Otherwise a
+        // slave that has become master would register with an unchanged version, and its topics would not replace the
+        // known ones.
         let known_version = self.live.get(addr).map(|live| live.version);
         let known_version = known_version.filter(|_| members.addrs.contains_key(&id));
         let is_new_version = known_version != Some(registration.version);
@@ -144,7 +145,7 @@ impl Registry {
             });
         }
 
-        // The registration is valid. Nothing below can fail.
+        // Nothing below can fail.
         let addr: Arc<str> = addr.into();
         let broker = known.unwrap_or_else(|| {
             Arc::new(Broker::new(
@@ -350,7 +351,7 @@ impl Registry {
             addr: addr.clone(),
             count: servers.len(),
         });
-        // Republish every broker name that has this address, since there may be several.
+        // Several broker names may have this address.
         for broker in self.view.directory().brokers.values() {
             let members = broker.members();
             if members
@@ -363,9 +364,9 @@ impl Registry {
         }
     }
 
-    /// Stores the topics. If the version is unchanged, stores only the topics whose route lacks this broker. That
-    /// happens if a partial registration was lost, or if a topic was deleted only at this name server. With
-    /// `mirrors_deletions`, a complete registration with a new version also removes the topics that it omits.
+    /// If the version is unchanged, stores only the topics whose route lacks this broker, because a partial
+    /// registration was lost or the topic was deleted only at this name server. With `mirrors_deletions`, a complete
+    /// registration with a new version also removes the topics that it omits.
     fn store_topics(
         &mut self,
         broker: &Arc<Broker>,

@@ -14,8 +14,8 @@ pub struct Unregistration<'a> {
 }
 
 impl Registry {
-    /// Removes a broker. The request is ignored if the broker's address has since registered on a newer connection: the
-    /// broker was restarted, and this request of the old process came late.
+    /// Removes a broker, unless its address has since registered on a newer connection. In that case the broker has
+    /// restarted, and the request came late from the old process.
     pub fn unregister(&mut self, unregistration: &Unregistration<'_>) -> Vec<Change> {
         let &Unregistration { addr, connection } = unregistration;
         let is_stale = self
@@ -28,7 +28,7 @@ impl Registry {
         self.remove_address(addr)
     }
 
-    /// Called when a connection has ended. Removes the addresses whose last registration came on it.
+    /// Removes the addresses whose last registration came on this connection.
     pub fn connection_closed(&mut self, connection: u64) -> Vec<Change> {
         let addrs = self.connections.remove(&connection).unwrap_or_default();
         addrs
@@ -126,8 +126,8 @@ impl Registry {
         changes
     }
 
-    /// Removes a broker set. Its queues leave the topic routes before its name leaves the directory, so that concurrent
-    /// readers never see a route to an unknown broker.
+    /// The set's queues leave the routes before its name leaves the directory, so that concurrent readers never see a
+    /// route to an unknown broker.
     fn remove_broker(&mut self, broker: &Arc<Broker>) -> Change {
         let name = broker.name();
         self.write_wiped_topics.remove(&**name);

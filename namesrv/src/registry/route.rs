@@ -192,11 +192,10 @@ pub(super) struct Routes {
     added_since_sweep: usize,
 }
 
-/// A sweep for unused routes happens only after at least this many routes were added.
 const SWEEP_THRESHOLD: usize = 1024;
 
 impl Routes {
-    /// The route with these queues. They must be sorted by broker name and not be empty.
+    /// `queues` must be sorted by broker name and not be empty.
     pub(super) fn intern(&mut self, queues: &[TopicQueue]) -> Arc<Route> {
         if let Some(known) = self.all.get(queues) {
             return known.0.clone();

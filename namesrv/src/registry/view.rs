@@ -38,7 +38,7 @@ pub struct Directory {
 pub enum UnitList {
     /// 311: unit topics.
     Unit,
-    /// 312: topics with a *unit subscription*, that of a consumer in unit mode.
+    /// 312: topics to which a consumer in unit mode subscribes (a *unit subscription*).
     HasUnitSub,
     /// 313: topics with a unit subscription that are not unit topics.
     HasUnitSubUnunit,
