@@ -31,7 +31,7 @@ use crate::registry::{Registry, View};
 const FIRST_SCAN_DELAY: Duration = Duration::from_secs(5);
 const KV_LOG_DELAY_AND_INTERVAL: (Duration, Duration) =
     (Duration::from_secs(60), Duration::from_secs(600));
-/// How often to check the KV file for order configurations whose topics are now in a catalog, and move them there.
+/// How often to move order configurations from the KV file to a catalog that now has their topics.
 const ORDER_MIGRATION_INTERVAL: Duration = Duration::from_secs(2);
 const ACL_RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -283,7 +283,7 @@ impl State {
         let max_kv_bytes =
             usize::try_from(config_values.max_kv_config_size.0).unwrap_or(usize::MAX);
         let kv = KvConfig::load(config_values.kv_config_path.clone(), max_kv_bytes)?;
-        // `users` are the accounts of a broker in the same process. They protect this name server too.
+        // The accounts of a broker in the same process protect this name server too.
         let has_broker_users = users.is_some();
         let access = if config_values.acl_enable || has_broker_users {
             let settings = crate::handler::access_settings(&config_values);
@@ -347,7 +347,6 @@ impl State {
             Self::remove_silent_brokers,
         );
         self.spawn_periodic(stop, KV_LOG_DELAY_AND_INTERVAL, |state| state.kv.log());
-        // Keeps the admin accounts up to date with the users in the catalogs.
         let admin_sync = follow_administrators(self.clone());
         tokio::spawn(stop.clone().run_until_cancelled_owned(admin_sync));
         if let Some(consensus) = &self.consensus {

@@ -114,7 +114,7 @@ pub struct BatchRecords<'a> {
 }
 
 impl<'a> BatchRecords<'a> {
-    /// Reads the record at `self.at`. Returns it with the position at which the next record starts.
+    /// Returns the record at `self.at`, and the position of the next one.
     fn read(&self) -> Result<(BatchRecord<'a>, usize), BatchError> {
         let mut at = self.at;
         let mut take = |part: &'static str, need: usize| {

@@ -4,10 +4,9 @@
 //! default. A field gets its default if its JSON member is missing or null. An `Option` field is the exception: there,
 //! null is read as `None`, whatever the default.
 //!
-//! A *flavour* is either standard JSON or the dialect of Java's fastjson, in which numbers and objects can be keys. A
-//! body has the methods `from_json`, `to_json`, `to_json_pretty` (for configuration files) and `to_wire`. In a
-//! declaration, `Standard` or `Fastjson` after the body's name is the flavour that `to_wire` writes. It is chosen so
-//! that all of RocketMQ's clients can read the body.
+//! A *flavour* is either standard JSON or the dialect of Java's fastjson, in which numbers and objects can be keys. The
+//! flavour in a body's declaration is the one that `to_wire` writes, and is chosen so that all of RocketMQ's clients
+//! can read the body.
 
 mod acl;
 mod archive;
@@ -71,8 +70,8 @@ pub use users::*;
 /// Declares a body: a struct with public fields, `Default`, reading and writing.
 ///
 /// `struct Name: FLAVOUR, large { field: Type = "jsonName" | "otherName", default VALUE; … }`. Fields must be sorted by
-/// their JSON names, because Java writes them in that order. The compiler checks this. `FLAVOUR` is `Standard` or
-/// `Fastjson`. `large` raises the size limit, for bodies that hold the tables of a whole broker.
+/// their JSON names, because Java writes them in that order. The compiler checks this. `large` is for bodies that hold
+/// the tables of a whole broker.
 macro_rules! body {
     (
         $(#[$attribute:meta])*

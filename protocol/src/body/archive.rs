@@ -96,8 +96,8 @@ body! {
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct ArchiveAdoption: Standard, large {
-        /// The number of the former owner's segments that end at a later log offset than the last segment that the
-        /// broker now serves. They are not adopted.
+        /// The number of the former owner's segments that are not adopted, because they end later in the log than the
+        /// last segment that the broker now serves.
         abandoned: i64 = "abandoned";
         /// The number of segments that the broker found in the archive, and now serves.
         added: i64 = "added";

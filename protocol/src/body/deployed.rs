@@ -53,7 +53,7 @@ body! {
         parameters: BTreeMap<String, String> = "parameters";
         /// Topic.
         topic: String = "topic";
-        /// The filter's version. If it is 0, the client crate puts in the newest version before it sends the request.
+        /// The filter's version. The client crate replaces 0 with the newest version before it sends the request.
         version: i32 = "version";
     }
 }

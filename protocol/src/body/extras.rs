@@ -1,9 +1,9 @@
 //! JSON bodies for the settings that RocketMQ 5.x adds to topics and consumer groups, and for the tables and requests
 //! that carry them.
 //!
-//! Applications build [`TopicConfig`] and [`SubscriptionGroupConfig`] with struct literals, so adding fields to those
-//! types would break them. `Extended` pairs them with the extra settings instead. Every extra field is optional, and is
-//! not written if absent.
+//! Applications build [`TopicConfig`] and [`SubscriptionGroupConfig`] with struct literals, so new fields would break
+//! their code. `Extended` pairs these types with the extra settings instead. Every extra field is optional, and is not
+//! written if absent.
 
 use std::collections::BTreeMap;
 use std::ops::Deref;

@@ -31,8 +31,8 @@ body! {
     pub struct TopicList: Fastjson, large {
         /// Address of some broker; only in the answer to `GET_SYSTEM_TOPIC_LIST_FROM_NS` (304).
         broker_addr: Option<String> = "brokerAddr";
-        /// The topics. In the answer to `GET_SYSTEM_TOPIC_LIST_FROM_NS` (304), this holds the names of all clusters and
-        /// brokers instead.
+        /// The topics. The answer to `GET_SYSTEM_TOPIC_LIST_FROM_NS` (304) lists the names of all clusters and brokers
+        /// instead.
         topic_list: Vec<String> = "topicList";
     }
 }
