@@ -26,8 +26,7 @@ pub(super) fn usage(stats: &BTreeMap<String, String>) -> f64 {
         .fold(0.0, f64::max)
 }
 
-/// Returns the broker's limit (the usage at which it refuses messages) if `usage` is within `LIMIT_MARGIN` of it, or
-/// above it.
+/// The usage at which the broker refuses messages, if `usage` is above it or within `LIMIT_MARGIN` of it.
 pub(super) fn limit_if_near(usage: f64, config: &BTreeMap<String, String>) -> Option<f64> {
     // The key accepts both percentages and fractions.
     let limit = match config

@@ -1,10 +1,10 @@
 //! Finds out whether a consumer group has failed to consume a message. The group's offset does not tell, because it
 //! advances past a failed message too.
 //!
-//! But each failure leaves a copy of the message, with the same id. The copy waits in the delay or timer topic, and
-//! then moves to the group's retry topic. After the last attempt, it goes to the group's dead-letter topic instead.
-//! This file searches those four topics by the id, and the newest copy decides the outcome. That need not be the copy
-//! with the highest retry count, because a replayed dead letter starts again at 0.
+//! Each failure leaves a copy of the message, with the same id. The copy waits in the delay or timer topic, and then
+//! moves to the group's retry topic. After the last attempt, it goes to the group's dead-letter topic instead. These
+//! four topics are searched by the id, and the newest copy decides the outcome. The retry count cannot decide, because
+//! a replayed dead letter starts again at 0.
 
 use minimq_client::Delivery;
 use minimq_client::admin::{MessageTrack, TrackState};
@@ -31,8 +31,8 @@ pub(crate) async fn failure_outcome(
         return None;
     }
     let (id, record) = (message.id(), message.record());
-    // Returns the `storing_order` of the newest copy in `topic` that was stored after the message. All groups share the
-    // delay and timer topics, so there `destination` selects the copies bound for this group's retry topic.
+    // The `storing_order` of the newest copy in `topic` that was stored after the message. All groups share the delay
+    // and timer topics, so in those, `destination` selects the copies bound for this group's retry topic.
     let newest_in = async |topic: &str, destination: Option<&str>| {
         // An error counts as no copies, since the topic may not exist: most groups have no dead-letter topic.
         let copies = cx
@@ -68,7 +68,6 @@ pub(crate) async fn failure_outcome(
     dead_letter.map(|_| FailureOutcome::DeadLetter)
 }
 
-/// Sorts copies by the time at which they were stored. Within one millisecond, the log offset decides.
 fn storing_order(copy: &Delivery) -> (i64, i64) {
     let record = copy.record();
     (record.store_timestamp(), record.physical_offset())

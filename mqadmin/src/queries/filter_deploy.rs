@@ -63,9 +63,9 @@ pub(crate) fn versions(all: &ClusterFilters) -> Vec<Version<'_>> {
     found.into_values().collect()
 }
 
-/// An attachment, with all brokers that have an identical one. Its counters are summed over these brokers.
+/// An attachment, with all brokers that have an identical one.
 pub(crate) struct Attachment {
-    /// The attachment's settings, with the summed counters.
+    /// The attachment's settings, with its counters summed over `brokers`.
     pub(crate) totals: AttachedFilter,
     pub(crate) brokers: Vec<String>,
 }

@@ -17,11 +17,10 @@ pub(crate) const NEEDS_ACCOUNT: &str = "it answers, but its state needs an admin
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Health {
-    /// The server has answered, with this list of its problems.
     Reported(ProblemList),
     /// Access control has refused the status request.
     NeedsAccount,
-    /// The server did not answer. Holds the reason.
+    /// Holds the reason why the server did not answer.
     Unreachable(String),
 }
 

@@ -1,5 +1,5 @@
-//! Reads the lag of consumer groups, both as a number of messages and as the age of the oldest unconsumed message, with
-//! one request to each master.
+//! Reads the lag of consumer groups, as a number of messages and as the age of the oldest one, with one request to each
+//! master.
 
 mod fallback;
 mod summary;
@@ -20,7 +20,7 @@ pub(crate) use summary::{Lag, Trend};
 /// How long a group's oldest message may wait before the diagnosis warns.
 pub(crate) const LATE_AFTER: Duration = Duration::from_secs(60);
 
-/// Whether a group belongs to users. The built-in groups of every broker are hidden.
+/// False for the built-in groups of every broker.
 pub(crate) fn is_user_group(group: &str) -> bool {
     !name::is_system_group(group)
         && !["TOOLS_CONSUMER", "FILTERSRV_CONSUMER", "SELF_TEST_C_GROUP"].contains(&group)
@@ -39,7 +39,7 @@ pub(crate) enum Scope<'s> {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct GroupLag {
     pub(crate) group: String,
-    /// Whether the group is paused at one master or more.
+    /// Whether the group is paused at any master.
     pub(crate) is_paused: bool,
     /// Client ids.
     pub(crate) members: BTreeSet<String>,
@@ -109,7 +109,6 @@ pub(crate) async fn read(
     let (reports, failures) = cx
         .fan_out(masters, |addr| async move {
             match minimq_client::internal::group_lags(&cx.admin, addr, query).await {
-                // The broker may not know this request, so compute its report from other requests.
                 Err(error) if may_be_unsupported(&error) => fallback::report(cx, addr, query).await,
                 answer => answer,
             }

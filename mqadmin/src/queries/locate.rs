@@ -19,8 +19,8 @@ use crate::connection::context::{BrokerAddress, Context};
 use crate::failure::Failure;
 use crate::output::text;
 
-/// To find out whether a group's server-side filter drops a message, the filter is run on it again. That takes several
-/// requests, so a search does it for at most this many pairs of message and group.
+/// Maximum number of pairs of message and group for which a search runs the group's filter again. Each run takes
+/// several requests.
 const MAX_FILTER_RUNS: usize = 64;
 
 pub(crate) struct KeySearch<'s> {
@@ -35,7 +35,7 @@ pub(crate) struct KeySearch<'s> {
 pub(crate) struct Located {
     pub(crate) broker: BrokerAddress,
     pub(crate) message: Delivery,
-    /// What the broker reports about the message: its stage (queue, timer and so on) and its state in each group.
+    /// The message's stage (queue, timer and so on), and its state in each group.
     pub(crate) location: Location,
 }
 
@@ -47,7 +47,7 @@ pub(crate) struct KeyMatches {
     pub(crate) is_truncated: bool,
     /// Whether some broker does not support the request.
     pub(crate) is_unsupported: bool,
-    /// Error texts that say what could not be searched.
+    /// Errors that say what could not be searched.
     pub(crate) unsearched: Vec<String>,
 }
 
@@ -231,8 +231,8 @@ async fn mark_filtered_messages(cx: &Context, messages: &mut [Located]) {
     }
 }
 
-/// Runs a group's filter on a message. A filter that fails with an error can block the queue. So for an unconsumed
-/// message, this also tries the filter at the group's committed offset.
+/// Runs a group's filter on a message. For an unconsumed message, also tries the filter at the group's committed
+/// offset, because an error there can block the queue.
 async fn run_filter(
     cx: &Context,
     broker: &BrokerAddress,

@@ -7,8 +7,8 @@ use minimq_protocol::body::{ClientVersions, ConsumerConnection, FullConsumerConn
 use crate::connection::context::Context;
 use crate::failure::Failure;
 
-/// Merges the member lists of all the group's brokers, or reads only that of `broker`. A member is listed if it is
-/// connected to any of them. Failed requests are ignored unless all fail.
+/// Merges the member lists of all the group's brokers, or reads only that of `broker`. Failed requests are ignored
+/// unless all fail.
 pub(crate) async fn all_connections(
     cx: &Context,
     group: &str,

@@ -1,5 +1,4 @@
-//! Queries of a cluster that `mqadmin`'s commands and the web console share: the requests, and the interpretation of
-//! their answers.
+//! The read-only queries that `mqadmin`'s commands and the web console share.
 
 pub(crate) mod answers;
 pub(crate) mod body;

@@ -54,8 +54,7 @@ fn check_failover_keys(master: &Node, slave: &Node) -> Vec<Finding> {
     differences.collect()
 }
 
-/// Runs the checks that need only `state`. Skips halted sets, and slaves with a failed disk: other checks report those
-/// causes.
+/// Skips halted sets, and slaves with a failed disk, because other checks report those causes.
 pub(super) fn examine(state: &ClusterState) -> Vec<Finding> {
     let mut findings = Vec::new();
     for set in state
@@ -190,16 +189,13 @@ fn check_has_slaves(layout: Layout, set: &BrokerSet, master: &Node) -> Option<Fi
             remedy,
         ));
     }
-    // Nothing is wrong if a slave is connected. If the master's replication status (`info`) could not be read, assume
-    // that all other running members are connected.
+    // Without a replication report, assume that all other running members are connected.
     if info.map_or(set.running_count() - 1, |info| {
         info.ha_connection_info.len()
     }) > 0
     {
         return None;
     }
-    // No slave is connected. That is an error if the master needs one to acknowledge sends. A master that reports
-    // `NEEDS_NO_SLAVE` gets a warning, unless it is configured without peers. Any other master gets no finding.
     let reason = if master.needs_slave() {
         "no slave copies this SYNC_MASTER: its messages are on one disk only, and sends are refused or answered with \
          SLAVE_NOT_AVAILABLE"
@@ -231,8 +227,8 @@ fn check_has_slaves(layout: Layout, set: &BrokerSet, master: &Node) -> Option<Fi
 
 fn check_replicating(slave: &Node) -> Option<Finding> {
     let error = slave.replication.as_ref()?.trouble.as_ref()?;
-    // A slave that merely cannot reach its master still reports itself as ready. So a slave that reports itself as not
-    // ready because of `error` has a worse problem, which only an operator can solve.
+    // A slave that merely cannot reach its master stays ready. If `error` makes the slave not ready, only an operator
+    // can solve the problem.
     let needs_operator = (slave.problems())
         .any(|problem| problem.impact == Impact::NotReady && problem.reason.starts_with(error));
     let remedy = match needs_operator {
@@ -304,8 +300,8 @@ pub(super) async fn differing_accounts<'p>(
     differing.map(|(broker, _)| (first, broker)).collect()
 }
 
-/// Adds a finding for each broker whose accounts or white lists differ from those of its master. Skips sets without a
-/// master, because their members have nobody to copy from.
+/// Finds brokers whose accounts or white lists differ from their master's. Skips sets without a master, because their
+/// members have nobody to copy from.
 pub(super) async fn check_accounts(
     cx: &Context,
     alive: &[&BrokerAddress],

@@ -7,8 +7,8 @@ use crate::queries::overview::FilterServerState;
 
 pub(super) fn examine(state: &ClusterState) -> Vec<Finding> {
     let mut findings = disagreements(state);
-    // Name servers are matched to nodes by address. That fails if this tool's `-n` and the nodes' `--peers` spell a
-    // host differently. These lost nodes should run a name server, but were matched to none.
+    // Name servers are matched to nodes by address, which fails if `-n` and the nodes' `--peers` spell a host
+    // differently. These are the lost nodes whose name server was not matched.
     let mut unmatched_lost_nodes = causes::lost_nodes(state)
         .filter(|node| node.name_server_addr().is_some() && node.name_server.is_none());
     for server in &state.name_servers {
@@ -18,7 +18,7 @@ pub(super) fn examine(state: &ClusterState) -> Vec<Finding> {
                 .is_some_and(|name_server| name_server.addr == server.addr)
         });
         let is_reported_with_node = match node {
-            // The node's findings cover its name server if that answers, or if the whole node is down.
+            // The node's findings cover its name server if the name server answers, or if the whole node is down.
             Some(node) => server.brokers.is_ok() || !node.is_running(),
             // Assume that each unmatched lost node accounts for one unreachable name server.
             None => server.state.is_unreachable() && unmatched_lost_nodes.next().is_some(),
@@ -58,8 +58,7 @@ fn name_server_findings(layout: Layout, server: &NameServer) -> Vec<Finding> {
             remedy,
         )];
     }
-    // Report that the server knows no Raft leader, unless its disk is failing: starting other servers would not help
-    // then.
+    // If the server's disk is failing, report the disk instead: starting other servers would not help.
     if server.elections == Elections::NoLeader && server.state.disk_failure().is_none() {
         return vec![finding(
             Severity::Error,

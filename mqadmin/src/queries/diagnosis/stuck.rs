@@ -3,9 +3,9 @@
 //! same at every look.
 //!
 //! A member's queues share its threads, so a still queue may only be waiting for its turn. A message is therefore
-//! blamed only if two things hold. First, it has been in a handler for the time of `--stuck`. Second, the member
-//! finishes other messages, or has enough threads and no other still queue. If no message can be blamed, a member
-//! without progress gets a general finding.
+//! blamed only if it has been in a handler for the time of `--stuck`. In addition, the member must finish other
+//! messages, or have enough threads and no other still queue. If no message can be blamed, a member without progress
+//! gets a general finding.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -34,7 +34,7 @@ const EXTRA_LOOKS: u32 = LOOKS / 2;
 /// is merely slow.
 const SLOWDOWN_FACTOR: f64 = 2.0;
 
-/// What the members have reported, by client id.
+/// By client id.
 pub(super) type MemberReports = BTreeMap<String, ConsumerRunningInfo>;
 /// For each group in receive mode, the queues from which it receives.
 pub(super) type ReceivedByGroup<'g> = BTreeMap<&'g str, Vec<ReceivedQueue>>;
@@ -115,7 +115,6 @@ fn has_enough_threads(report: &ConsumerRunningInfo) -> bool {
     threads.is_ok_and(|threads| needed.sum::<i64>() <= threads)
 }
 
-/// The state of a still queue.
 struct StillQueue {
     state: ProcessQueueInfo,
     /// The first look that showed the queue's first unfinished message to be in a handler.
@@ -190,8 +189,10 @@ impl Watch {
     }
 
     /// Whether the member has finished later messages of a still queue. If so, it holds fewer messages than it has
-    /// pulled since the first unfinished one. `pulled_to` has the offset of each queue's next pull. It must be read
-    /// before the last look, or later pulls would count as finished.
+    /// pulled since the first unfinished one.
+    ///
+    /// `pulled_to` has the offset of each queue's next pull. It must be read before the last look. Otherwise, messages
+    /// pulled after that look would count as finished.
     fn has_overtaken(&self, pulled_to: &BTreeMap<MessageQueue, i64>) -> bool {
         // With a filter, the member also holds fewer messages than it has pulled, so only unfiltered topics count.
         let gets_all = |topic: &str| {
@@ -262,7 +263,7 @@ async fn watch_member(
         || watch.still.len() == 1 && has_enough_threads(&watch.last_report)
         || watch.has_overtaken(&pulled_to);
     // A broadcasting member gets only the general finding below, because `group skip`, the remedy for a blocked queue,
-    // cannot move it.
+    // cannot move its offsets.
     if is_message_at_fault && !hanging.is_empty() && group.model == Some(MessageModel::Clustering) {
         return cx
             .map_concurrently(&hanging, |(queue, offset)| {
@@ -347,7 +348,6 @@ async fn watch_receivers(
     .await
 }
 
-/// Names the message that blocks a queue, and the command that takes the group past it.
 async fn blocked_queue_finding(
     cx: &Context,
     group: &str,

@@ -1,5 +1,4 @@
-//! Finds stuck transactions. A broker resolves an open transaction by asking a producer of its group whether to commit
-//! or roll back, which is impossible while no such producer is connected.
+//! Finds open transactions that a broker cannot resolve, because no producer of their group is connected.
 
 use std::collections::BTreeMap;
 

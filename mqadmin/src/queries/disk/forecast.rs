@@ -8,8 +8,7 @@ use minimq_protocol::internal::usage::{DELETES_EARLY, DISK_ROOM, LOG_HOURS, LOG_
 use crate::connection::context::Context;
 use crate::output::text;
 
-/// The wait for a broker's stats is short, so that a hung broker does not delay the topic list that shows the
-/// forecasts.
+/// Short, so that a hung broker does not delay the topic list that shows the forecasts.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Copy)]

@@ -11,12 +11,10 @@ pub(crate) struct ReclaimEstimate {
     retention_hours: i64,
     /// The hours of the day in which expired files are deleted.
     delete_when: String,
-    /// The size of one commit log file.
     file_bytes: u64,
 }
 
-/// Makes the estimate from `newest_ms`, the store time of the newest purged message. `None` if the broker's
-/// configuration cannot be read.
+/// `newest_ms` is the store time of the newest purged message. `None` if the broker's configuration cannot be read.
 pub(crate) async fn estimate_reclaim(
     cx: &Context,
     addr: &str,

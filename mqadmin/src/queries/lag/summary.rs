@@ -1,4 +1,4 @@
-//! `Lag`: a consumer group's lag, summed over topics or brokers, with its trend and human-readable descriptions.
+//! A consumer group's lag, summed over topics or brokers, with its trend and its descriptions.
 
 use std::time::Duration;
 
@@ -44,8 +44,8 @@ pub(crate) struct Lag {
 }
 
 impl Lag {
-    /// Adds a *part*: the lag of one topic at one broker. `part.flow` has its rates, once the broker has observed the
-    /// group for some seconds.
+    /// Adds the lag of one topic at one broker. `part.flow` is `None` until the broker has observed the group for some
+    /// seconds.
     pub(super) fn add(&mut self, part: &TopicLag) {
         self.messages = self.messages.saturating_add(part.messages);
         self.queues += usize::try_from(part.queues).unwrap_or(0);
@@ -63,8 +63,8 @@ impl Lag {
             let part_age = part
                 .time_ms
                 .map(|ms| Duration::from_millis(ms.unsigned_abs()));
-            // Keep the greatest age. Zero only means that nothing has waited so far, so it must not win over an unknown
-            // age (`None`).
+            // Keep the greatest age. A zero here only means that no message waited in the parts added so far, so it
+            // must not win over an unknown age (`None`).
             self.oldest_age = self.oldest_age.filter(|time| !time.is_zero()).max(part_age);
         } else if self.waiting == 0 {
             self.oldest_age = Some(Duration::ZERO);
