@@ -7,8 +7,8 @@ use crate::connection::context::Context;
 
 use crate::output::text;
 
-/// The offset of the first message that a consumer has not finished, according to the consumer's own report on the
-/// queue. It is never below the committed offset, which is also the result if the consumer holds no messages.
+/// The offset of the first message that a consumer reports as unfinished. It is never below the committed offset, and
+/// equals it if the consumer holds no messages.
 pub(crate) fn first_unfinished(queue: &ProcessQueueInfo) -> i64 {
     // Ordered Java consumers report the messages in their handler (`transaction_*`) separately from the waiting ones
     // (`cached_*`).

@@ -1,4 +1,4 @@
-//! Reads the runtime stats and the health of brokers and filter servers, for status tables and the web console.
+//! Reads the runtime stats and the health of brokers and filter servers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +22,7 @@ pub(crate) struct BrokerState {
     pub(crate) state: Health,
     /// For a slave, the bytes of commit log by which it is behind its master. `None` unless both have answered.
     pub(crate) lag_bytes: Option<i64>,
-    /// When its answer arrived, ms since 1970.
+    /// When the broker's answer arrived, in ms since 1970.
     pub(crate) time_ms: i64,
 }
 

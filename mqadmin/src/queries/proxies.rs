@@ -55,8 +55,7 @@ pub(crate) async fn proxy_states(cx: &Context) -> Vec<ProxyState> {
         .filter_map(|answer| ProxyList::from_json(&answer.ok()?.body).ok())
         .flat_map(|list| list.proxies)
         .collect();
-    // Several name servers may list the same proxy. Keep only its freshest report, because a proxy counts as alive as
-    // long as it reaches any name server.
+    // A proxy is alive as long as it reaches any name server, so keep only its freshest report.
     known.sort_by_cached_key(|proxy| (proxy.report.addr.clone(), proxy.is_away, proxy.silent_ms));
     known.dedup_by(|a, b| a.report.addr == b.report.addr);
     known.into_iter().map(ProxyState::new).collect()

@@ -8,7 +8,7 @@ use super::answers::is_unsupported_request;
 use crate::connection::context::{BrokerAddress, Context};
 use crate::failure::Failure;
 
-/// A quota counts as *limiting* (currently throttling clients) for this long after it has refused or delayed a request.
+/// A quota counts as limiting for this long after it has refused or delayed a request.
 const LIMITING_WINDOW_MS: i64 = 60_000;
 
 pub(crate) struct Quota {
@@ -58,8 +58,8 @@ pub(super) async fn usage_at(cx: &Context, addr: &str) -> Result<Vec<QuotaUsage>
     }
 }
 
-/// Returns the quotas of the brokers at `addrs`, the limiting ones first, and an error message for each broker that did
-/// not answer. `registered` supplies their names and ids.
+/// The quotas of the brokers at `addrs`, the limiting ones first, and an error message for each broker that did not
+/// answer. `registered` supplies the brokers' names and ids.
 pub(crate) async fn quotas_at(
     cx: &Context,
     addrs: &[String],

@@ -23,7 +23,6 @@ use crate::output::text;
 /// notice only says that the totals leave out that set.
 const MAX_ROUTE_LOOKUPS: usize = 200;
 
-/// The footnote for each table of sizes.
 pub(crate) const SIZE_NOTE: &str = "Sizes are estimates, for one copy and without the archive.";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -163,7 +162,6 @@ pub(crate) struct TopicSummary<'t> {
 }
 
 impl TopicSummary<'_> {
-    /// Messages received per second.
     pub(crate) fn rate(&self) -> f64 {
         self.total.map_or(0.0, |total| total.rate)
     }

@@ -10,7 +10,6 @@ use crate::options::period::TimeRange;
 
 const PULL_BATCH_SIZE: i32 = 32;
 
-/// A range of a queue, and the filter for its messages.
 pub(crate) struct QueueScan<'w> {
     pub(crate) queue: &'w MessageQueue,
     pub(crate) expression: Expression<'w>,

@@ -1,5 +1,5 @@
-//! Formats the counts of messages that are still left at a set. Until these messages are gone, a topic that is being
-//! shrunk or a set that is being retired keeps its queues.
+//! Formats the remains of a topic or set. Until they are gone, a topic that is being shrunk or a set that is being
+//! retired keeps its queues.
 
 use minimq_protocol::internal::remains::{RemainingMessages, RemainsKind};
 
@@ -7,9 +7,8 @@ use crate::output::text;
 
 const MAX_LISTED_ITEMS: usize = 20;
 
-/// Lists the items on one line, each as `KIND: COUNT of GROUP in TOPIC (until TIME)`, such as
-/// `lag: 3 of billing in Orders`. Parts that an item lacks are omitted. `TIME` is when the last of its messages is due
-/// or expires.
+/// Lists the items on one line, each as `KIND: COUNT of GROUP in TOPIC (until TIME)`. Parts that an item lacks are
+/// omitted. `TIME` is when the item's last message is due or expires.
 pub(crate) fn summary(items: &[RemainingMessages]) -> String {
     let describe = |item: &RemainingMessages| {
         let group = item.group.iter().map(|group| format!(" of {group}"));

@@ -25,9 +25,8 @@ pub(crate) async fn leader(cx: &Context, controllers: Option<&str>) -> Result<St
     let mut reasons = Vec::new();
     for server in &servers {
         match cx.admin.leading_name_server(server).await {
-            // The leader's address is valid inside the cluster's network. From this machine, it may lead to a different
-            // cluster. So reject the address if it is not one of `servers` and the server at that address shares no
-            // broker with `server`.
+            // The leader's address is valid inside the cluster's network, but from this machine it may lead to a
+            // different cluster.
             Ok(Some(leader))
                 if !servers.contains(&leader)
                     && have_disjoint_brokers(cx, server, &leader).await =>
@@ -88,8 +87,8 @@ pub(super) async fn elected_sets(
 
 /// Describes the members of elected sets that are not registered at the name servers.
 ///
-/// With `cluster`, the sets of other clusters are left out. A set's cluster is known only from its registered members.
-/// A set without any might belong to `cluster`, so it is always included.
+/// With `cluster`, the sets of other clusters are left out. A set's cluster is known only from its registered members,
+/// so a set without any is always included.
 pub(crate) async fn absent_members(
     cx: &Context,
     cluster: Option<&str>,

@@ -1,6 +1,6 @@
-//! Searches queues for the newest messages that match a `Selection` (a period and conditions on the content). The
-//! search reads backwards in chunks and keeps only the newest matches, so its memory use does not depend on the number
-//! of messages. It can be resumed from a *cursor*, a text that lists where it stopped in each queue.
+//! Searches queues for the newest messages that match a `Selection`. The search reads backwards in chunks and keeps
+//! only the newest matches, so its memory use does not depend on the number of messages. It can be resumed from a
+//! *cursor*, a text that lists where it stopped in each queue.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -58,8 +58,8 @@ pub(crate) struct Found<T> {
 struct RemainingRange {
     from: i64,
     to: i64,
-    /// The earliest store time of the queue's matches so far. A match with a later time is ranked by this one instead.
-    /// The queue's matches thus stay in offset order, even if the broker's clock was set back.
+    /// The earliest store time of the queue's matches so far. No further match is ranked later than this, so the
+    /// queue's matches stay in offset order even if the broker's clock was set back.
     oldest_ms: i64,
     stop: Option<Stop>,
 }
@@ -179,9 +179,9 @@ impl Search<'_> {
         Ok(matches)
     }
 
-    /// Runs the search, converting each match with `extract`. After each round of chunks, it calls
-    /// `should_continue(examined, total)` with the number of messages examined so far, and the most that it will
-    /// examine. If that returns false, the search stops with `Stop::Limit`.
+    /// Converts each match with `extract`. After each round of chunks, calls `should_continue(examined, total)`, where
+    /// `total` is the most messages that the search will examine. If that returns false, the search stops with
+    /// `Stop::Limit`.
     pub(crate) async fn run<T>(
         &self,
         cx: &Context,
@@ -242,8 +242,7 @@ impl Search<'_> {
         }
         let mut errors: Vec<String> = failures.iter().map(Failure::describe).collect();
         errors.dedup();
-        // An unfinished queue whose `stop` is `None` was stopped by the limit or the caller. If the queues' reasons
-        // differ, `Limit` is reported before `Max`, and `Max` before `Error`.
+        // An unfinished queue whose `stop` is `None` was stopped by the limit or the caller.
         let unfinished = ranges.iter().filter(|range| range.to > range.from);
         let stops: Vec<Stop> = unfinished
             .map(|range| range.stop.unwrap_or(Stop::Limit))
@@ -269,7 +268,6 @@ fn next_chunks(ranges: &[RemainingRange], size: i64, mut allowed: i64) -> Vec<(u
         let all = ranges.iter().enumerate();
         all.filter(|(_, range)| range.stop.is_none() && range.len() > 0)
     };
-    // Share `allowed` equally among the queues.
     let size = size
         .min(allowed / unfinished().count().max(1) as i64)
         .max(1);

@@ -1,5 +1,5 @@
-//! The filter of `mqadmin`'s message searches. It selects by store time, tag, SQL expression, text in the body, and a
-//! `--where` expression over a JSON body. Brokers evaluate the SQL expression; everything else is checked here.
+//! The filter of `mqadmin`'s message searches. Brokers evaluate its SQL expression, and all other conditions are
+//! checked here.
 
 use std::cell::{Cell, RefCell};
 
@@ -82,8 +82,7 @@ impl Selection {
         })
     }
 
-    /// The filter that is sent to the broker. The broker accepts only one, so this is the SQL expression if there is
-    /// one, else the tags.
+    /// A broker accepts only one filter, so it gets the SQL expression if there is one, and otherwise the tags.
     pub(crate) fn broker_filter(&self) -> Expression<'_> {
         match &self.sql {
             None => Expression::Tags(&self.tags.text),
@@ -148,8 +147,8 @@ impl Selection {
             admin.min_offset(queue).await?,
             admin.max_offset(queue).await?,
         );
-        // Widen the range a little, because an older broker's search by time is inexact: it returns the nearest
-        // message, and an arbitrary one of several stored in the same millisecond. `matches` drops the surplus.
+        // Widen the range a little, because an older broker's search by time is inexact. It returns the nearest
+        // message, and any one of several stored in the same millisecond. `matches` drops the surplus.
         if let Some(since) = self.since_ms.filter(|since| *since > 0) {
             from = from.max(admin.search_offset(queue, since - 1).await?);
         }

@@ -14,7 +14,6 @@ pub(crate) struct Rate {
 
 impl Rate {
     fn add(self, data: &BrokerStatsData) -> Self {
-        // If the day's count is still zero, fall back to the hour's, and then to the minute's.
         let day_count = [&data.stats_day, &data.stats_hour, &data.stats_minute]
             .into_iter()
             .map(|item| item.sum)
@@ -40,7 +39,7 @@ pub(crate) async fn rate(
         })
         .await;
     for (addr, answer) in masters.iter().zip(&answers) {
-        // An error without a result code is not a refusal by the broker, so report the broker as unreachable.
+        // An error without a result code means that the broker has not answered.
         if answer.as_ref().is_err_and(|error| error.code().is_none()) {
             cx.reach.record_unanswered(addr);
         }

@@ -11,7 +11,7 @@ use crate::connection::context::BrokerAddress;
 pub(crate) const RETENTION_KEYS: [&str; 2] = ["fileReservedTime", "deadLetterReserveTime"];
 
 /// Whether brokers create this topic for themselves: a system topic, a topic named after a broker or cluster, or a
-/// cluster's topic for request-reply messaging (such as `DefaultCluster_REPLY_TOPIC`).
+/// cluster's reply topic (such as `DefaultCluster_REPLY_TOPIC`).
 pub(crate) fn is_broker_topic(topic: &str, brokers: &[BrokerAddress]) -> bool {
     let is_named_after = |broker: &BrokerAddress| {
         let without_postfix = topic.strip_suffix(name::REPLY_TOPIC_POSTFIX);
@@ -38,8 +38,7 @@ pub(crate) fn reserve_hours(topic: &FullTopic) -> Option<i64> {
         .ok()
 }
 
-/// Whether this is a priority topic. Each queue id then stands for one priority level, so the topic must have the same
-/// number of queues at all brokers.
+/// A priority topic has one queue per priority, so it must have the same number of queues at all brokers.
 pub(crate) fn has_priorities(topic: &FullTopic) -> bool {
     topic.extras.message_type() == Some("PRIORITY")
 }

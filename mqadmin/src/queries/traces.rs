@@ -10,7 +10,7 @@ pub(crate) const TRACE_TOPIC: &str = "RMQ_SYS_TRACE_TOPIC";
 /// Default for the maximum number of trace messages that are read.
 pub(crate) const MAX_TRACES: i32 = 64;
 
-/// Looks up the trace of a message in the trace topic `topic`. `id` is the message id assigned by the producer.
+/// `topic` is the trace topic, and `id` is the message id assigned by the producer.
 pub(crate) async fn trace_of(
     cx: &Context,
     topic: &str,

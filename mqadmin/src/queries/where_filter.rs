@@ -32,7 +32,6 @@ impl FromStr for WhereFilter {
 }
 
 impl WhereFilter {
-    /// Parses an expression. The error text ends with `EXAMPLES`.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let parsed = WhereExpression::parse(text).map(Self);
         parsed.map_err(|error| format!("{error}. Examples: {}", EXAMPLES.join("; ")))

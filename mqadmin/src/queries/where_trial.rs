@@ -49,8 +49,8 @@ pub(crate) struct Trial {
 }
 
 impl Trial {
-    /// Runs the trial. A read error is recorded instead of returned, because the filter can be attached even if the
-    /// topic cannot be read.
+    /// A read error is recorded instead of returned, because the filter can be attached even if the topic cannot be
+    /// read.
     pub(crate) async fn run(cx: &Context, condition: &WhereFilter, topic: &str) -> Self {
         let mut trial = Self {
             evaluator: condition.new_evaluator(),
@@ -112,8 +112,7 @@ impl Trial {
         }
     }
 
-    /// Warnings for the user, such as about bodies that the expression could not read. Once the filter is attached, its
-    /// error policy decides what happens to such messages.
+    /// Warnings for the user, such as about bodies that the expression could not read.
     pub(crate) fn hints(&self) -> Vec<String> {
         let verdicts = self.verdicts.borrow();
         let failures = verdicts.first_failure.iter().map(|error| {

@@ -1,6 +1,5 @@
-//! Makes option names uniform across the noun-verb commands. These commands share their clap option structs with the
-//! flat commands, in which the name of an option varies from command to command. The names declared in those structs
-//! keep working as hidden aliases.
+//! Makes option names uniform across the noun-verb commands. They share their option structs with the flat commands, in
+//! which the name of an option varies. The names declared in those structs keep working as hidden aliases.
 
 use clap::Arg;
 
