@@ -8,8 +8,8 @@ use bytes::Bytes;
 
 /// UTF-8 text in a [`Bytes`]. Cloning does not copy the text.
 ///
-/// The bytes are checked when this is created. Because this crate has no `unsafe`, they are checked again whenever
-/// they are read as `str`. That is acceptable for remarks and names, but not for bodies.
+/// The bytes are validated at creation and, because this crate has no `unsafe`, again whenever they are read as `str`.
+/// That cost is acceptable for remarks and names, but not for bodies.
 #[derive(Clone, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ByteStr(Bytes);
 

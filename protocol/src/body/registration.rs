@@ -18,8 +18,8 @@ body! {
     /// The topics and filter servers of a broker, plain form.
     #[derive(Eq)]
     pub struct RegisterBrokerBody: Fastjson, large {
-        /// Addresses of the broker's filter servers. `None` if the JSON has an explicit null: the broker then says
-        /// nothing about its filter servers.
+        /// Addresses of the broker's filter servers. `None`, an explicit null in the JSON, leaves the known ones
+        /// unchanged.
         filter_server_list: Option<Vec<String>> = "filterServerList", default Some(Vec::new());
         /// The topics: all of them, or those that changed.
         topic_config_serialize_wrapper: TopicConfigWrapper = "topicConfigSerializeWrapper";
@@ -165,7 +165,6 @@ fn topic_from_text(block: &[u8]) -> Result<TopicConfig, BodyError> {
     })
 }
 
-/// Reads the numbers and length-prefixed blocks of a decompressed registration.
 struct BlockReader<'a> {
     rest: &'a [u8],
 }

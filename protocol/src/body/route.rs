@@ -38,8 +38,8 @@ body! {
 body! {
     /// Answer to GET_ROUTEINFO_BY_TOPIC (105).
     ///
-    /// All clients can read standard JSON, so `to_wire` writes it. Like RocketMQ, the name server by default still
-    /// answers clients before 4.9.4 in fastjson's dialect, unless the request sets `acceptStandardJsonOnly`.
+    /// `to_wire` writes standard JSON, which all clients can read. By default, the name server still uses fastjson's
+    /// dialect for clients before 4.9.4, as RocketMQ does, unless the request sets `acceptStandardJsonOnly`.
     #[derive(Eq)]
     pub struct TopicRouteData: Standard {
         /// The brokers that hold the topic.

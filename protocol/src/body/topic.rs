@@ -1,11 +1,10 @@
-//! The JSON form of a broker's table of topics, as in RocketMQ 4.9.8. It is sent in the answer to
-//! `GET_ALL_TOPIC_CONFIG` and in broker registrations, and stored in the file `topics.json`.
+//! The JSON form of a broker's table of topics, as in RocketMQ 4.9.8.
 
 use super::{body, wire_enum};
 use std::collections::BTreeMap;
 
 body! {
-    /// Version of a table. Two versions are equal only if both fields are equal.
+    /// Version of a table.
     #[derive(Copy, Eq, Hash)]
     pub struct DataVersion: Fastjson {
         /// Changes since the table was made.
@@ -69,8 +68,8 @@ impl TopicConfig {
 }
 
 body! {
-    /// All topics of a broker: the answer to `GET_ALL_TOPIC_CONFIG` (21), the body of registrations before RocketMQ
-    /// 3.0.11, and the file `topics.json` (Java's `TopicConfigSerializeWrapper`).
+    /// All topics of a broker (Java's `TopicConfigSerializeWrapper`): the answer to `GET_ALL_TOPIC_CONFIG` (21), and
+    /// the file `topics.json`. It is also part of a registration, and before RocketMQ 3.0.11 its whole body.
     #[derive(Eq)]
     pub struct TopicConfigWrapper: Fastjson, large {
         /// Version of the table.

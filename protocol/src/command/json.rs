@@ -1,8 +1,8 @@
 //! Reader of JSON headers (`RemotingSerializable` of RocketMQ 4.9.8). Reads them in one pass directly into a
 //! [`Command`], and accepts everything that Java accepts.
 //!
-//! So it accepts more than standard JSON: member names in any case, with `_`, unquoted or in single quotes; numbers as
-//! strings and strings as numbers; additional commas in objects; the additional escapes of fastjson; invalid UTF-8,
+//! Beyond standard JSON, it accepts: member names in any case, with `_`, unquoted or in single quotes; numbers as
+//! strings and strings as numbers; additional commas in objects; the additional escapes of fastjson; and invalid UTF-8,
 //! which is replaced.
 //!
 //! Text is returned as a `Span`, a byte range. It points into the header or, if the text had to be unescaped or
@@ -22,7 +22,7 @@ use crate::ext_fields::{ExtFields, Span};
 use crate::frame::FrameError;
 use crate::language::Language;
 
-/// The details of an error are stored in [`Reader::failure`] instead of the error value, to keep this type small.
+/// The details of an error are stored in [`Reader::failure`], to keep this type small.
 type Result<T> = std::result::Result<T, ParseFailed>;
 
 struct ParseFailed;
@@ -35,7 +35,7 @@ pub(crate) fn read(head: Bytes, command: &mut Command) -> std::result::Result<()
     read_header(head, command, true)
 }
 
-/// Reads a header into `command`. Tests turn `use_fast_path` off, to compare the fast paths with the general parser.
+/// Tests turn `use_fast_path` off, to compare the fast paths with the general parser.
 fn read_header(
     head: Bytes,
     command: &mut Command,
@@ -75,7 +75,7 @@ fn read_header(
     Ok(())
 }
 
-/// The header's values other than the ext fields, collected while it is read.
+/// The header's values other than the ext fields.
 #[derive(Default)]
 struct Members {
     code: i32,
@@ -113,8 +113,7 @@ enum Member {
     Other,
 }
 
-/// Finds the header member with this name. Tries the exact names first, and then ignores case, `_` and `-`, as fastjson
-/// does.
+/// Tries the exact names first, and then ignores case, `_` and `-`, as fastjson does.
 fn member_of(name: &[u8]) -> Member {
     match name {
         b"code" => Member::Code,
@@ -237,8 +236,7 @@ impl Reader<'_, '_> {
         }
     }
 
-    /// Reads the sender's language: an unquoted number from 0 to 255 is its code, and any other value is looked up as
-    /// its name.
+    /// An unquoted number from 0 to 255 is a language's code. Any other value is looked up as a name.
     fn read_language(&mut self) -> Result<Language> {
         let quoted = matches!(self.peek(), Some(b'"' | b'\''));
         let Some(span) = self.read_value()? else {
@@ -405,7 +403,7 @@ impl Reader<'_, '_> {
         }
     }
 
-    /// Skips a string inside a nested value. Such a value is kept as raw JSON, so the string is not unescaped.
+    /// Skips a string inside a nested value, without unescaping it.
     fn skip_string(&mut self, start: usize, mut escape: usize, quote: u8) -> Result<Span> {
         loop {
             let Some(end) = find_quote_or_escape(self.text, escape + 2, quote) else {
