@@ -4,9 +4,8 @@
 /// RocketMQ stores only the low 31 bits of a CRC-32.
 pub(crate) const CRC_MASK: u32 = 0x7FFF_FFFF;
 
-/// CRC-32 (IEEE 802.3, as in zlib) of a stored body, with the highest bit cleared. 0 if there is no body.
-///
-/// It is computed over the stored body, which may be compressed.
+/// CRC-32 (IEEE 802.3, as in zlib) of a body as it is stored, possibly compressed, with the highest bit cleared. 0 if
+/// there is no body.
 #[must_use]
 pub fn body_crc(body: &[u8]) -> i32 {
     BodyHash::of(body).crc()

@@ -1,5 +1,4 @@
-//! The delay levels: the numbered delays from which a message can choose, as listed in the broker's setting
-//! `messageDelayLevel` (`ScheduleMessageService` of RocketMQ 4.9.8).
+//! The delay levels in the broker's setting `messageDelayLevel` (`ScheduleMessageService` of RocketMQ 4.9.8).
 
 /// The default levels of RocketMQ.
 pub const DEFAULT: &str = "1s 5s 10s 30s 1m 2m 3m 4m 5m 6m 7m 8m 9m 10m 20m 30m 1h 2h";

@@ -65,7 +65,6 @@ impl<'a> SpanBuffers<'a> {
     }
 }
 
-/// The text that a `Span` refers to.
 #[derive(Clone, Copy)]
 pub(crate) enum Text<'a> {
     /// UTF-8, checked when the header was read.
@@ -83,7 +82,6 @@ impl<'a> Text<'a> {
 
     pub(crate) fn as_str(self) -> &'a str {
         match self {
-            // Checked when the frame was read.
             Self::Head(bytes) => simdutf8::basic::from_utf8(bytes).unwrap_or_default(),
             Self::Arena(text) => text,
         }
@@ -129,17 +127,16 @@ impl ExtFields {
         self.empty_is_absent = true;
     }
 
-    /// Sets the header bytes that the spans refer to. The frame parser calls this after adding all fields. Without
-    /// fields, the bytes are not kept.
+    /// Sets the header bytes that the spans refer to. Call this after adding all fields, because the bytes are not kept
+    /// if there are none.
     pub(crate) fn attach_head(&mut self, head: Bytes) {
         if !self.fields.is_empty() {
             self.head = head;
         }
     }
 
-    /// Called when the JSON parser meets an `extFields` member. Removes the fields read so far, so that the last
-    /// `extFields` wins if a header has several. `present` is false if the member is null. The arena is kept, so
-    /// existing spans stay valid.
+    /// Removes the fields read so far, so that the last `extFields` member wins if a JSON header has several. `present`
+    /// is false if the member is null. The arena is kept, so existing spans stay valid.
     pub(crate) fn reset(&mut self, present: bool) {
         self.fields.clear();
         self.present = present;
@@ -180,8 +177,8 @@ impl ExtFields {
         self.buffers().resolve(span).as_str()
     }
 
-    /// Keys and values in the order of the frame, for typed headers. An empty value in a binary header is returned as
-    /// `None`, because it means a missing field.
+    /// Keys and values in the order of the frame. An empty value in a binary header means a missing field, and is
+    /// returned as `None`.
     #[inline]
     pub(crate) fn raw(&self) -> impl Iterator<Item = (&[u8], Option<Text<'_>>)> {
         let (texts, empty_is_absent) = (self.buffers(), self.empty_is_absent);
@@ -306,8 +303,8 @@ impl fmt::Debug for ExtFields {
     }
 }
 
-/// The buffer for one command's text that is not literally in its header. Its memory is reused through a thread-local
-/// pool. That saves an allocation for every send with a JSON header, whose message properties always contain escapes.
+/// The arena's memory is reused through a thread-local pool. That saves an allocation for every send with a JSON
+/// header, whose message properties always contain escapes.
 #[derive(Debug, Default)]
 pub(crate) struct Arena(String);
 
@@ -373,7 +370,7 @@ impl Drop for Arena {
             return;
         }
         let text = std::mem::take(&mut self.0);
-        // This fails while the thread is ending, and the buffer is then freed instead of pooled.
+        // While the thread is ending, this fails and the buffer is freed.
         let _ = POOL.try_with(|pool| pool.borrow_mut().put(text));
     }
 }

@@ -1,6 +1,6 @@
-//! The framing of RocketMQ's remoting protocol (`RemotingCommand` of RocketMQ 4.9.8). [`check`] reads eight bytes and
-//! finds out whether a frame is complete and within the limits. [`parse`] makes a [`Command`] from a complete frame
-//! without copying. Neither panics on any input.
+//! The framing of RocketMQ's remoting protocol (`RemotingCommand` of RocketMQ 4.9.8). [`check`] finds out whether a
+//! frame is complete and within the limits, and [`parse`] then makes a [`Command`] from it. Neither panics on any
+//! input.
 //!
 //! A frame consists of:
 //! - the *length field* ("length word" in error texts): 4 bytes that count the rest of the frame;

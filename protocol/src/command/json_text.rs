@@ -49,8 +49,8 @@ pub(super) struct HeaderTail<'h> {
 }
 
 impl<'h> HeaderTail<'h> {
-    /// Parses the rest of a header. Returns `None` unless it has exactly these members in this order. Only
-    /// `serializeTypeCurrentRPC` may additionally precede `version`.
+    /// Parses the rest of a header. Returns `None` unless it has exactly these members in this order, with an optional
+    /// `serializeTypeCurrentRPC` before `version`.
     #[inline]
     pub(super) fn read(text: &'h [u8]) -> Option<Self> {
         let int = |text: &'h [u8]| {

@@ -215,9 +215,9 @@ impl Command {
 
     /// Appends length field, header word and header. The length includes [`Command::body`], which is not appended.
     ///
-    /// A header over 16 MiB, or a key over 32,767 bytes in a binary header, cannot be encoded. A header without ext
-    /// fields is then written instead, with a remark that reports the error. If the command is an answer, its code
-    /// becomes 1 (`SYSTEM_ERROR`). The sender must check the length of the whole frame.
+    /// A header over 16 MiB, or a key over 32,767 bytes in a binary header, cannot be encoded. It is replaced by a
+    /// header without ext fields, whose remark reports the error, and an answer gets the code 1 (`SYSTEM_ERROR`). The
+    /// sender must check the length of the whole frame.
     #[doc(hidden)]
     pub fn encode_head(&self, out: &mut BytesMut) {
         self.encode_head_for(out, self.body.len());

@@ -2,8 +2,8 @@
 //! the frame, without building a [`Command`].
 //!
 //! The Java client and the client crate write this layout. Every other frame, valid or not, is left to the general
-//! parser, [`crate::frame::parse`]. For a usual send, both parsers give the same result. A JSON send that needs the
-//! general parser costs the broker about a quarter more processor time.
+//! parser, [`crate::frame::parse`], with which a JSON send costs the broker about a quarter more processor time. For a
+//! usual send, both parsers give the same result.
 //!
 //! The layout is `{"code":310,"extFields":{"a":"…","b":"…",…},"flag":0,…}`, without whitespace. Except for the three
 //! fields of access control, the ext fields have one-letter names. The field `i` holds the message's properties, and is

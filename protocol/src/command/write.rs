@@ -23,7 +23,6 @@ pub(super) struct Head<'a> {
     pub(super) body_len: usize,
 }
 
-/// Appends the head of a frame, and takes its ext fields from a typed header.
 pub(super) fn head_with_header<'h>(
     out: &mut BytesMut,
     head: &Head<'_>,
@@ -52,7 +51,6 @@ pub(super) fn head_with_header<'h>(
     fill_in_prefix(out, start, head, fits);
 }
 
-/// Appends the head of a frame, and takes its ext fields from `ext`.
 pub(super) fn head_with_ext(out: &mut BytesMut, head: &Head<'_>, ext: &ExtFields) {
     let start = out.len();
     out.put_bytes(0, PREFIX_LEN);
@@ -77,9 +75,8 @@ pub(super) fn head_with_ext(out: &mut BytesMut, head: &Head<'_>, ext: &ExtFields
     fill_in_prefix(out, start, head, fits);
 }
 
-/// Fills in the prefix that was reserved at `start`: the length field and the header word. `fits` is false if a field
-/// was too long for its length prefix. In that case, or if the whole header is too long, the header is replaced by a
-/// small one that reports the error.
+/// Fills in the length field and the header word, which were reserved at `start`. If the header is too long, or a field
+/// was too long for its length prefix (`fits` is false), replaces the header with a small one that reports the error.
 fn fill_in_prefix(out: &mut BytesMut, start: usize, head: &Head<'_>, fits: bool) {
     let header_len = out.len() - start - PREFIX_LEN;
     if !fits || header_len > MAX_HEADER_LEN {
@@ -154,7 +151,7 @@ fn put_int(out: &mut BytesMut, number: i32) {
 struct JsonSink<'o> {
     out: &'o mut BytesMut,
     opening: &'static [u8],
-    /// Zero until the first field is written. After that it is above zero, but is not an exact count.
+    /// Not an exact count: it only tells whether a field has been written.
     field_count: usize,
 }
 
@@ -178,8 +175,8 @@ impl<'o> JsonSink<'o> {
         self.field_count += 1;
     }
 
-    /// Writes a field up to the opening quote of its value. The pre-encoded name starts with a separator. For the first
-    /// field, `opening` is written instead of that separator.
+    /// Writes a field up to the opening quote of its value. For the first field, `opening` replaces the separator with
+    /// which the pre-encoded name starts.
     #[inline]
     fn begin_named(&mut self, name: &FieldName) {
         if self.field_count == 0 {

@@ -20,8 +20,8 @@ pub(super) fn decompress(body: &[u8], max_decompressed_len: usize) -> io::Result
         read_past_end: false,
     });
     let decompressed = read_limited(&mut decoder, body.len(), max_decompressed_len)?;
-    // The decoder accepts a truncated frame that lacks its end mark. It then tries to read past the end of the input,
-    // which reveals the truncation.
+    // The decoder accepts a frame that lacks its end mark, but its attempt to read past the end of the input reveals
+    // the truncation.
     if decoder.get_ref().read_past_end {
         return Err(io::Error::other("it ends too early"));
     }
