@@ -8,10 +8,9 @@ use crate::output::text;
 /// The kind of command that makes a change.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Caller {
-    /// A flat command such as `updateTopic`, which behaves as in RocketMQ.
+    /// A flat command, which behaves as in RocketMQ.
     #[default]
     RocketMqStyle,
-    /// A noun-verb command such as `topic alter`.
     NounVerb,
     Console,
     Import,
@@ -163,7 +162,6 @@ pub(crate) fn has_ignored_exponential_settings(policy: &RetryPolicy) -> bool {
     policy.kind.is_none() && policy.exponential.is_some()
 }
 
-/// Warns about the risks of a change to a group. Used by all commands except `apply`.
 pub(crate) fn warn_of_group_risks(cx: &Context, before: Option<&FullGroup>, after: &FullGroup) {
     for risk in Risk::of_group(before, after) {
         cx.reach.warn(format!("group {}: {risk}", after.group_name));

@@ -10,7 +10,7 @@
 //!
 //! 1. Pause the ordered topics, and *switch* all moved topics to their new write queues.
 //! 2. Change the set's state, and wait for producers to fetch the new routes.
-//! 3. For a drain, *seal* the set, so that it refuses sends.
+//! 3. For a drain, seal the set, so that it refuses sends.
 //! 4. Unpause each topic once its groups have no lag.
 //!
 //! An unfinished resize is recorded in its topic's catalog entry, with the set's name in `for_set`. After an
@@ -45,8 +45,8 @@ impl Direction {
         }
     }
 
-    /// Whether an ordered topic with these placements has reached the goal of this direction. After a drain it has no
-    /// write queues at `set`, and after a resume it has some.
+    /// Whether an ordered topic has the placements that this direction aims for: no write queues at `set` after a
+    /// drain, and some after a resume.
     fn is_goal_reached(self, set: &str, placements: &Placements) -> bool {
         placements.get(set).is_some_and(|at_set| at_set.write > 0) == (self == Self::Resume)
     }
@@ -157,7 +157,6 @@ async fn plan(
     direction: Direction,
 ) -> Result<Vec<TopicMove>, Failure> {
     let snapshot = TopicsSnapshot::take(session).await?;
-    // The topics that the user has declared as ordered must exist.
     if let Some(topic) = session
         .ordered_topics
         .iter()
@@ -234,7 +233,7 @@ struct Planner<'p> {
 }
 
 impl Planner<'_> {
-    /// Plans one topic's move. `None` if changing the set's state is enough for this topic.
+    /// `None` if changing the set's state is enough for this topic.
     fn plan(&mut self, topic: &str, entry: &TopicEntry) -> Result<Option<TopicMove>, Failure> {
         let Self {
             session,
@@ -245,14 +244,13 @@ impl Planner<'_> {
         let Some(at_set) = entry.sets.get(set).copied() else {
             return Ok(None);
         };
-        // If an interrupted run has left the topic paused, start from the placements which that run was aiming for.
+        // If an interrupted run has left the topic paused, start from that run's target.
         let unfinished = entry.resize.as_ref().filter(|_| entry.is_paused());
         let mut to = unfinished.map_or(&entry.sets, |resize| &resize.to).clone();
         let needs_other_set = direction == Direction::Drain && is_only_set(session, set, &to);
         if needs_other_set {
             self.place_elsewhere(topic, entry, at_set, &mut to)?;
         }
-        // An ordered topic is paused if its keys move to other queues. A paused topic stays paused.
         let pauses = unfinished.is_some()
             || self.snapshot.is_ordered(topic)
                 && (needs_other_set || self.moves_keys(topic, entry, at_set));
@@ -276,7 +274,7 @@ impl Planner<'_> {
                 resize.step = ResizeStep::Switched;
             }
             // Producers see no write queues at an inactive set, even if `updateTopic -c` has configured some. So a new
-            // move records none in `from`, the placements to which an abort would return.
+            // move records no write queues for the set in `from`, to which an abort would return.
             if unfinished.is_none() && !session.is_active(set) {
                 resize
                     .from
@@ -358,8 +356,8 @@ async fn execute_moves(
 ) -> Result<(), Failure> {
     session.switch(moves).await?;
     set_state(session, set, direction).await?;
-    // Wait until all name servers know the new state. They show it in the route of the topic that is named after the
-    // set: it has one write queue while the set is active, and none otherwise.
+    // Wait until all name servers know the new state. The topic that is named after the set shows the state: its route
+    // has one write queue while the set is active, and none otherwise.
     let expected_queues = BTreeMap::from_iter((direction == Direction::Resume).then_some((set, 1)));
     wait_for_routes(session, &BTreeMap::from([(set, expected_queues)])).await?;
     // A sealed set refuses sends, so producers must have the new routes first.
@@ -374,7 +372,7 @@ async fn execute_moves(
                 return Err(concurrent_change_error(set));
             }
             entry.sealed = direction == Direction::Drain;
-            // An urgent edit is accepted even if the catalog is full, because it may use the catalog's reserved space.
+            // An urgent edit is accepted even if the catalog is full.
             edits.is_urgent = true;
             edits.set(set, &entry);
             Ok(())
@@ -384,7 +382,6 @@ async fn execute_moves(
     session.unpause(moves).await
 }
 
-/// Stores the set's new state in the catalog, after repeating the checks on the current catalog.
 async fn set_state(session: &Session<'_>, set: &str, direction: Direction) -> Result<(), Failure> {
     session
         .edit_catalog(&|edits| {

@@ -1,6 +1,5 @@
-//! Checks whether a set can host a topic. The set must keep messages for the topic's retention time, which may need an
-//! archive. If a filter is attached to the topic, the set also needs a filter server. Each set configures its own
-//! archive and filter servers.
+//! Checks whether a set can host a topic, because each set configures its own archive and filter servers. The topic's
+//! retention time may need an archive, and an attached filter needs a filter server.
 
 use std::collections::BTreeSet;
 

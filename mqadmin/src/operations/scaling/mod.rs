@@ -5,12 +5,10 @@
 //! Brokers only apply the catalog's entries.
 //!
 //! - A draining set is read-only in the routes. It is *sealed* once it also refuses sends.
-//! - A *resize* changes a topic's placements. Its record in the topic's catalog entry has the old placements (`from`),
-//!   the new ones (`to`), the step, and the *owner*: the run of `mqadmin` that drives it. Another run may take the
-//!   resize over.
+//! - The record of a resize has the old placements (`from`), the new ones (`to`), the step, and the *owner*: the run of
+//!   `mqadmin` that drives it. Another run may take the resize over.
 //! - When the queues of an ordered topic change, a key may map to another queue, where its new messages could overtake
 //!   its old ones. So the topic's sends are *paused* meanwhile.
-//! - *Remains* are the messages still left at a set, such as unread ones, timers and dead letters.
 
 pub(crate) mod drain;
 mod fitness;

@@ -1,5 +1,5 @@
 //! Moves topics to new placements. A `TopicMove` is this run's plan for one topic. Its progress is stored as a `Resize`
-//! in the topic's catalog entry. That record names the run that *owns* it, and another run may take it over.
+//! in the topic's catalog entry.
 //!
 //! An ordered topic goes through these steps. Other topics get their new queues at once, and start at step 3.
 //!
@@ -72,7 +72,7 @@ impl TopicMove {
         })
     }
 
-    /// Whether the move pauses sends. A move without a pause begins at the last step, `Shrinking`.
+    /// A move without a pause begins at the last step, `Shrinking`.
     pub(crate) fn pauses(&self) -> bool {
         self.resize.step != ResizeStep::Shrinking
     }
@@ -81,7 +81,6 @@ impl TopicMove {
         self.resize.step == ResizeStep::Aborting
     }
 
-    /// The final placements: the old ones if the move is being aborted.
     pub(crate) fn target(&self) -> &Placements {
         if self.aborts() {
             &self.resize.from
@@ -97,7 +96,7 @@ impl TopicMove {
     }
 
     /// The old placements, with the queues to be added already readable. A move from 4 queues to 8 has 4 write queues
-    /// and 8 read queues here. Only `prepare_broadcasters` stores these.
+    /// and 8 read queues here.
     fn widened_placements(&self) -> Placements {
         with_read_only_queues(&self.base_entry.sets, self.target())
     }
@@ -121,7 +120,7 @@ impl TopicMove {
             .map(String::as_str)
     }
 
-    /// The topic's current catalog entry. For an auto-created topic that has no entry yet, returns `base_entry`.
+    /// The topic's current catalog entry, or `base_entry` for an auto-created topic that has no entry yet.
     fn entry(&self, session: &Session<'_>) -> Result<TopicEntry, Failure> {
         session
             .get(&self.topic)?
@@ -129,7 +128,7 @@ impl TopicMove {
             .ok_or_else(|| concurrent_change_error(&self.topic))
     }
 
-    /// Whether no other command has changed the placements since this change was planned.
+    /// Whether no other command has changed the placements since this move was planned.
     fn is_based_on(&self, entry: &TopicEntry) -> bool {
         entry.resize == self.base_entry.resize
             && (entry.sets == self.base_entry.sets || entry.sets == self.widened_placements())
@@ -256,8 +255,8 @@ impl Session<'_> {
             self.wait_for_new_routes(moves).await?;
             self.wait_for_clients(self.args.route_wait, "producers to fetch the new routes")
                 .await?;
-            // Store the key mappings again. If this command has taken the resize over, the earlier command may have
-            // overwritten them since. If a mapping had to be corrected, wait for the producers again.
+            // If this run has taken the resize over, the previous owner may have overwritten the key mappings since. So
+            // store them again, and repeat the wait if any had to be corrected.
             if !self.store_key_mappings(moves).await? {
                 return Ok(());
             }
@@ -321,7 +320,7 @@ impl Session<'_> {
     }
 
     /// Fails if these moves cannot begin yet: a name server is down, a set cannot host a topic, or unconsumed messages
-    /// would make a pause long. The caller retries on a `not_yet` error.
+    /// would make a pause long.
     async fn check_preconditions(&self, moves: &[TopicMove]) -> Result<(), Failure> {
         let mut not_yet_paused = Vec::from_iter(
             moves
@@ -363,8 +362,6 @@ impl Session<'_> {
         ))
     }
 
-    /// Fails if a set cannot keep a topic's messages for their retention time. Also fails if a set gains queues of a
-    /// topic whose filters it cannot run, or if a new set fails `check_address`.
     async fn check_capabilities(&self, moves: &[&TopicMove]) -> Result<(), Failure> {
         let mut by_set = BTreeMap::new();
         for topic_move in moves {

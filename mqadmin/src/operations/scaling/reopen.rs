@@ -1,10 +1,8 @@
-//! Part of `mqadmin broker resume`. Retiring a set removes its queues from all topics, and may abandon unconsumed
-//! messages there. This module makes those messages readable again, by giving each affected topic a placement at the
-//! set with read queues only.
+//! Makes the abandoned messages of a retired set readable again, for `mqadmin broker resume`. Retiring removed the
+//! set's queues from all topics, so each affected topic gets a placement there with read queues only.
 //!
-//! Those queues are needed only until they are consumed. So the topic gets the record of a resize that has only their
-//! removal left to do: its step is `Shrinking`, and the set is in its old placements (`from`) but not in its new ones
-//! (`to`).
+//! Those queues are needed only until they are consumed. So the topic gets a resize record in the step `Shrinking`,
+//! with the set in `from` but not in `to`.
 
 use std::collections::BTreeMap;
 
@@ -20,8 +18,8 @@ use crate::failure::Failure;
 use crate::output::report;
 use crate::queries::remains::summary;
 
-/// Gives each topic with abandoned messages read-only queues at the set. Runs while the set is still retired, before
-/// producers are moved back to it. Fails if another resize has paused the sends of such a topic.
+/// Runs while the set is still retired, before producers are moved back to it. Fails if another resize has paused a
+/// topic with abandoned messages.
 pub(super) async fn reopen(session: &Session<'_>, set: &str) -> Result<(), Failure> {
     let abandoned = count_remains(session, set, None).await?;
     if abandoned.is_empty() {
@@ -88,10 +86,10 @@ pub(super) async fn reopen(session: &Session<'_>, set: &str) -> Result<(), Failu
         .await
 }
 
-/// Finds a queue count that covers all of the topic's messages at the set, by doubling `queues` until no messages
-/// remain in higher queues. The count that the topic had before the set was retired is not recorded. Nor do the
-/// broker's stored queues show it, because a timed message may be destined for a queue that is still empty. Too many
-/// queues do no harm.
+/// Doubles `queues` until no messages of the topic remain in higher queues at the set. Too many queues do no harm.
+///
+/// The search is needed because the topic's former queue count is not recorded. The broker's stored queues do not show
+/// the count either, because a timed message may be destined for a queue that is still empty.
 async fn find_covering_queue_count(
     session: &Session<'_>,
     set: &str,

@@ -112,10 +112,8 @@ pub(crate) async fn resize_to(
                 .iter()
                 .map(|(set, topic)| (set.clone(), Placement::of(topic))),
         );
-        // `true`: pause sends during the switch.
         TopicMove::new(session, topic, entry, to, true)
     });
-    // Old queues that could not be removed yet count as a failure here.
     resized
         .await?
         .unfinished_message()
@@ -123,7 +121,7 @@ pub(crate) async fn resize_to(
         .map_or(Ok(()), Err)
 }
 
-/// Lets `plan` build the move from the topic's current state, and runs it. Undoes the pause if the run fails.
+/// Runs the move that `plan` builds from the topic's current state. Undoes the pause if the run fails.
 async fn plan_and_run(
     session: &Session<'_>,
     topic: &str,
@@ -319,8 +317,7 @@ async fn remove_old_queues(
     session: &Session<'_>,
     change: &TopicMove,
 ) -> Result<Vec<RemainingMessages>, Failure> {
-    // `switched` is the current placements: the target, plus the old queues as read-only. Fail if `--without` excludes
-    // a set that has old queues, since those queues cannot be checked for messages.
+    // Fail if `--without` excludes a set that has old queues, because those queues cannot be checked for messages.
     let switched = change.switched_placements();
     if let Some(set) = session
         .skipped_sets
@@ -338,14 +335,12 @@ async fn remove_old_queues(
             for (set, placement) in switched.iter() {
                 let kept = change.target().get(set).map_or(0, |kept| kept.read);
                 if kept < placement.read {
-                    // Count the messages in the queues from id `kept` on, which are to be removed.
                     let mut query = RemainsQuery::default();
                     query.first_queues = Some(BTreeMap::from([(change.topic.clone(), kept)]));
                     remains.extend(session.remaining_messages(set, &query).await?.items);
                 }
             }
-            // Every remaining message has a connected consumer, so waiting can help. `not_yet` makes `retry` ask again,
-            // until `--wait` has passed.
+            // Waiting can help only if every remaining message has a connected consumer.
             if !remains.is_empty() && remains.iter().all(|item| item.has_members) {
                 return not_yet(format!(
                     "sends go to the new queues, but the old ones are not consumed: {}",

@@ -1,7 +1,6 @@
 //! `broker retire`: marks a drained set as retired in the catalog, and removes its placements from all topics.
 //!
-//! A set that still has *remains*, such as unread messages or timers, cannot be retired, unless the user gives up each
-//! of their kinds with `--abandon`.
+//! A set that still has remains cannot be retired, unless the user gives up each kind of them with `--abandon`.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +13,7 @@ use super::session::{Session, concurrent_change_error};
 use crate::failure::Failure;
 use crate::queries::remains::summary;
 
-/// Retires the set, and returns the messages that were given up.
+/// Returns the messages that were given up.
 pub(crate) async fn retire(
     mut session: Session<'_>,
     set: &str,
@@ -57,7 +56,6 @@ pub(crate) async fn retire(
         // Count again: until it was retired, the set accepted messages that consumers sent back for a retry.
         remains = count_remains(session, set).await?;
     }
-    // If messages remain that the user has not abandoned, set the state back to `Draining` and fail.
     if let Err(failure) = ensure_all_abandoned(set, &remains, abandoned) {
         write_state(session, set, SetState::Draining).await?;
         return Err(failure);
@@ -157,10 +155,10 @@ async fn remove_placements(session: &Session<'_>, set: &str) -> Result<(), Failu
             if session.require_broker_set(set)?.state != SetState::Retired {
                 return Err(concurrent_change_error(set));
             }
-            // Let this edit succeed even if the catalog is at its size limit: urgent edits may use reserved space.
+            // An urgent edit is accepted even if the catalog is full.
             edits.is_urgent = true;
-            // `wiped` says that the set has lost its store, so that its former messages cannot be counted. Those are
-            // given up now, so clear the flag.
+            // `wiped` says that the set has lost its store, so its former messages cannot be counted. Those messages
+            // are given up now, so clear the flag.
             edits.set(
                 set,
                 &SetEntry {

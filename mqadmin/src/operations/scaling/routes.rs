@@ -19,7 +19,7 @@ use crate::operations::order_config::{OtherSets, WriteQueues, with_queues};
 
 const ORDER_NAMESPACE: &str = "ORDER_TOPIC_CONFIG";
 
-/// Order configurations by topic.
+/// By topic.
 pub(super) type OrderConfigs = BTreeMap<String, String>;
 
 /// The queues to which producers are to map the keys of a topic.
@@ -41,7 +41,7 @@ impl KeyMapping<'_> {
     }
 }
 
-/// Fails unless every name server serves routes. It asks each for the route of the empty topic name, and "not found"
+/// Fails unless every name server serves routes. The probe asks for the route of the empty topic name, and "not found"
 /// counts as success.
 pub(super) async fn check_name_servers(session: &Session<'_>) -> Result<(), Failure> {
     for server in name_servers(session).await {
@@ -207,7 +207,7 @@ async fn name_servers(session: &Session<'_>) -> BTreeSet<String> {
     servers
 }
 
-/// Sends a request to a name server and decodes the answer. Returns `T::default()` for "not found".
+/// Returns `T::default()` for "not found".
 async fn call_name_server<T: Default>(
     session: &Session<'_>,
     server: &str,
