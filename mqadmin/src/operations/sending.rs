@@ -19,7 +19,7 @@ pub(crate) struct TextMessage<'m> {
     pub(crate) keys: &'m str,
     /// Empty for a message without a tag.
     pub(crate) tag: &'m str,
-    /// The queue to send to. `None` lets the producer choose.
+    /// `None` lets the producer choose.
     pub(crate) queue: Option<MessageQueue>,
     pub(crate) is_traced: bool,
 }
@@ -43,7 +43,7 @@ pub(crate) fn chosen_queue(
     Ok(broker.map(|broker| MessageQueue::new(topic, broker, queue_id.unwrap_or(0))))
 }
 
-/// Adds keys that are separated by blanks, and a tag unless it is empty.
+/// `keys` is separated by whitespace. An empty `tag` adds no tag.
 pub(crate) fn with_keys_and_tag(message: Message, keys: &str, tag: &str) -> Message {
     let message = keys.split_whitespace().fold(message, Message::key);
     if tag.is_empty() {
@@ -54,7 +54,7 @@ pub(crate) fn with_keys_and_tag(message: Message, keys: &str, tag: &str) -> Mess
 }
 
 impl TextMessage<'_> {
-    /// Sends the message with a temporary producer. In a dry run, sends nothing and returns `None`.
+    /// `None` in a dry run, which sends nothing.
     pub(crate) async fn send(&self, cx: &Context) -> Result<Option<Sent>, Failure> {
         if cx.dry_run {
             return Ok(None);

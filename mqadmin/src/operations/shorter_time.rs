@@ -63,8 +63,8 @@ where
 /// Asks the user to confirm the removal of the retention setting `key` from the catalog, if that may shorten a
 /// retention.
 ///
-/// Each broker then falls back to the value in its own configuration. A shorter value deletes nothing in this case,
-/// because it applies only to new messages.
+/// Each broker then falls back to the value in its own configuration. If that value is shorter, it applies only to new
+/// messages, so nothing is deleted.
 pub(crate) async fn confirm_unset(
     cx: &Context,
     brokers: &[String],

@@ -10,7 +10,6 @@ use crate::connection::context::Context;
 use crate::failure::Failure;
 use crate::queries::by_name::{NamedConfig, find};
 
-/// A topic or group as the masters have it before a change.
 pub(super) struct Copies<T> {
     /// The copy at each target, by the master's address.
     at_targets: BTreeMap<String, Result<Option<T>, Error>>,
@@ -43,7 +42,7 @@ impl<T: NamedConfig> Copies<T> {
         copies
     }
 
-    /// The copy at one target: `Ok(None)` if it has none, or the error of reading it.
+    /// `Ok(None)` if the target has no copy.
     pub(super) fn at(&self, addr: &str) -> Result<Option<&T>, Error> {
         match self.at_targets.get(addr) {
             Some(answer) => answer.as_ref().map(Option::as_ref).map_err(Error::clone),
@@ -71,7 +70,7 @@ impl<T: NamedConfig> Copies<T> {
     }
 
     /// Fails if no copy was found, but an unreachable set may have one. A patch would then create the topic or group
-    /// with defaults instead of that set's settings, and repeating the command later would not correct that.
+    /// with defaults instead of that set's settings, and repeating the command later would not restore them.
     pub(super) fn refuse_blind_patch(&self, what: &str) -> Result<(), Failure> {
         if self.is_absent_at_a_target() && self.any_copy().is_none() && !self.is_complete {
             return Err(Failure::NotFoundSoFar(format!(

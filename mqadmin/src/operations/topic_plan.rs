@@ -1,5 +1,4 @@
-//! Evaluates the risks of a planned change to one topic, such as lost messages or a broken order. `mqadmin`'s commands
-//! and the web console build a `TopicPlan` before they send a change.
+//! Evaluates the risks of a planned change to one topic, before the change is sent.
 
 use std::collections::BTreeMap;
 
@@ -55,14 +54,13 @@ impl TopicPlan<'_> {
                         "{risk}: if you mean that, use `mqadmin topic alter {name}`"
                     )));
                 }
-                // Removing queues with unconsumed messages is refused, unless the change is made by a resize. A resize
-                // keeps those queues readable until their messages are consumed.
+                // A resize lifts the refusal to remove queues with unconsumed messages, because it keeps those queues
+                // readable until they are consumed.
                 Reaction::Refuse if !resizes => {
                     return Err(Failure::Refused(format!(
                         "topic {name} is not changed: {risk}"
                     )));
                 }
-                // A risk to stored messages needs no warning if the topic is empty.
                 Reaction::Warn
                     if !risk.concerns_stored_messages() || self.may_have_messages(cx).await =>
                 {
@@ -133,8 +131,8 @@ impl TopicPlan<'_> {
             .map_or(Some(set), |catalog| catalog.master_of(set))
     }
 
-    /// The risk that messages remain in the queues from `first_queue` on, which would no longer be read. `None` if none
-    /// remain, if there is no catalog, or if the set's master cannot be asked.
+    /// `first_queue` is the first queue that would no longer be read. `None` if those queues have no remains, if there
+    /// is no catalog, or if the set's master cannot be asked.
     async fn hidden_messages_risk(
         &self,
         cx: &Context,

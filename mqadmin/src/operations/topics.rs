@@ -4,8 +4,7 @@
 //! With or without a catalog, `TopicUpdate::run` takes these steps:
 //!
 //! 1. Read the current copies, and plan the new configuration for each set of the target.
-//! 2. Check the plan's risks. Depending on the risk and the caller, `handle_risks` warns, refuses, or resizes the topic
-//!    in a way that keeps the order.
+//! 2. Check the plan's risks.
 //! 3. Send the change.
 //! 4. Update the topic's order configuration.
 
@@ -156,8 +155,8 @@ impl TopicUpdate<'_> {
     /// The new configuration for the master at `addr`. A patch starts from that master's copy, or else from any other.
     /// A full update starts from the defaults.
     ///
-    /// The exception is a full update that extends a priority topic to a target without any copy. It starts from
-    /// another set's copy, because each queue is one priority, and all sets need the same number of them.
+    /// The exception is a full update that extends a priority topic to targets that all lack it. Such an update starts
+    /// from another set's copy, because each queue is one priority, and all sets need the same number of priorities.
     fn planned(&self, copies: &Copies<FullTopic>, addr: &str) -> Result<TopicConfig, Error> {
         let base = if self.patch {
             copies.at(addr)?.or(copies.any_copy())
@@ -213,14 +212,12 @@ impl TopicUpdate<'_> {
                 .transpose()?,
             ..*self
         };
-        // `None` if the cluster has no catalog, or the catalog does not store the queues of this kind of topic.
         match PlacedTopic::read(cx, target, self.name).await? {
             Some(before) => update.run_in_catalog(cx, target, &before).await,
             None => update.run_at_each_master(cx, target).await,
         }
     }
 
-    /// `before` is the topic's current state at all sets.
     async fn run_in_catalog(
         &self,
         cx: &Context,
@@ -427,7 +424,6 @@ impl TopicUpdate<'_> {
         )?;
         self.check_unread_queues(cx, &brokers).await?;
         if patch {
-            // Refuse a patch if the topic's settings may exist only at a master that was not reached.
             copies.refuse_blind_patch(&format!("topic {name}"))?;
         }
         self.check_risks_at(cx, copies, &brokers).await?;
@@ -438,7 +434,7 @@ impl TopicUpdate<'_> {
             .map(attribute_changes)
             .transpose()
             .map_err(Failure::Usage)?;
-        // An order configuration names sets, so the addresses will have to be mapped to names.
+        // An order configuration names sets, so the masters' addresses must be mapped to set names.
         let registered = match step {
             Some(OrderStep::Set) => cx.list_brokers(None).await?,
             _ => Vec::new(),
@@ -468,8 +464,6 @@ impl TopicUpdate<'_> {
             })
             .await?;
         let stored = Vec::from_iter(done.into_iter().map(|(_, stored)| stored));
-        // The order configuration is replaced only if the whole cluster was reached. Otherwise the other sets keep
-        // their entries.
         let replaces_all =
             target.broker.is_none() && failures.is_empty() && cx.reach.unreached_count() == 0;
         let queues = WriteQueues::from_iter(registered.iter().filter_map(|broker| {
@@ -487,7 +481,6 @@ impl TopicUpdate<'_> {
     }
 }
 
-/// What a change does about the topic's order configuration.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum OrderStep {
     Set,
@@ -555,7 +548,6 @@ fn normalize_reserve_time(changes: &str) -> Result<String, Failure> {
     Ok(changes.replace(&format!("{KEY}={time}"), &format!("{KEY}={hours}")))
 }
 
-/// The `reserve.time` that these changes of attributes set.
 fn requested_reserve_hours(changes: Option<&str>) -> Option<i64> {
     attribute_changes(changes?)
         .ok()?
@@ -619,7 +611,6 @@ pub(crate) async fn delete_topic(
     Ok(TopicDeleted { warning, ..deleted })
 }
 
-/// Deletes a topic through the catalog, or else at each master and then at the name servers.
 pub(super) async fn delete_in_cluster(
     cx: &Context,
     topic: &str,

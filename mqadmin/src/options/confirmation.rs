@@ -11,7 +11,7 @@ pub(crate) fn should_ask(args: &CommonArgs) -> bool {
     !args.yes && !args.dry_run && std::io::stdin().is_terminal()
 }
 
-/// Prints `effect`, a description of what the command will do, and fails unless the user answers yes.
+/// Prints the command's `effect`, and fails unless the user answers yes.
 #[expect(clippy::print_stderr, reason = "the answer follows on the same line")]
 pub(crate) fn ask(effect: &str) -> Result<(), Failure> {
     eprint!("{}. Go on? [y/N] ", escape_line(effect));

@@ -7,7 +7,7 @@ pub(crate) use minimq_protocol::internal::parse_duration as duration;
 
 use crate::output::time_zone::zone;
 
-/// Value in requests for resetting offsets that means "the end of the queue".
+/// Stands for the end of the queue in a request to reset offsets.
 pub(crate) const LATEST: i64 = -1;
 
 /// Numbers that are refused as times. As milliseconds they would lie in early 1970. The user has probably typed
@@ -48,13 +48,12 @@ impl FromStr for Moment {
     }
 }
 
-/// Milliseconds since 1970 of a time given as an option.
+/// Parses a time into milliseconds since 1970.
 pub(crate) fn moment(text: &str) -> Result<i64, String> {
     parse_with_hint(text, "now, beginning")
 }
 
-/// Parses a time. The error message suggests `keywords`, which are the option's words for the earliest and the latest
-/// time.
+/// `keywords` are the option's words for the earliest and the latest time, which the error message suggests.
 fn parse_with_hint(text: &str, keywords: &str) -> Result<i64, String> {
     let now = Timestamp::now().to_zoned(zone());
     parse_time(text, &now).ok_or_else(|| {
@@ -124,8 +123,7 @@ fn is_now(text: &str) -> bool {
         .any(|word| text.eq_ignore_ascii_case(word))
 }
 
-/// Parses a keyword, a named day, RocketMQ's format, milliseconds, a relative time such as `-2h`, or a date or time of
-/// day. Returns milliseconds since 1970.
+/// Returns milliseconds since 1970.
 fn parse_time(text: &str, now: &Zoned) -> Option<i64> {
     if is_now(text) {
         return Some(now.timestamp().as_millisecond());

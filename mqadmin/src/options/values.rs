@@ -24,7 +24,7 @@ impl WrongValue {
         Self(format!("is \"{text}\", it must be {expected}"))
     }
 
-    /// The failure for the option `name`, which includes its dashes.
+    /// `name` includes the option's dashes.
     pub(crate) fn for_option(&self, name: &str) -> Failure {
         Failure::Value {
             name: name.to_owned(),
@@ -163,7 +163,7 @@ pub(crate) fn variant<T: ValueEnum + Copy>(text: &str) -> Result<T, WrongValue> 
     T::from_str(text, false).or_else(|_| choice(text, &choices))
 }
 
-/// Fails if `option` was given without the option `needed`. The caller passes that condition as `is_lacking`.
+/// `is_lacking` says that `option` was given without the option `needed`.
 pub(crate) fn refuse_without(is_lacking: bool, option: &str, needed: &str) -> Result<(), Failure> {
     if is_lacking {
         return Err(Failure::Usage(format!(

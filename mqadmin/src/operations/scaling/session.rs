@@ -54,8 +54,8 @@ pub(crate) struct ScalingArgs {
 }
 
 impl ScalingArgs {
-    /// The defaults for commands that resize a topic as a side effect, such as `topic alter`, and have none of these
-    /// options. `wait` is shorter, since their users expect no long wait.
+    /// The options for a command that resizes a topic as a side effect, such as `topic alter`. `wait` is shorter than
+    /// its default, because the user of such a command expects no long wait.
     pub(super) fn implied(cluster: &str) -> Self {
         Self {
             cluster: Some(cluster.to_owned()),
@@ -92,7 +92,6 @@ pub(super) fn not_yet<T>(why: String) -> Result<T, Failure> {
 }
 
 impl<'c> Session<'c> {
-    /// Reads the catalog, and checks that each set of `--without` exists and has no master.
     pub(crate) async fn begin(cx: &'c Context, args: &'c ScalingArgs) -> Result<Self, Failure> {
         let cluster = match &args.cluster {
             Some(cluster) => cx
@@ -206,7 +205,6 @@ impl<'c> Session<'c> {
             for proposal in &proposals {
                 match self.client.propose(proposal).await {
                     Ok(_) => {}
-                    // After a conflict or an unknown outcome, read the catalog again and redo the edit.
                     Err(refusal)
                         if matches!(refusal.reason, Reason::Conflict | Reason::Uncertain) =>
                     {
@@ -221,8 +219,7 @@ impl<'c> Session<'c> {
         ))
     }
 
-    /// Repeats `attempt` with backoff until it succeeds, access is denied or `--wait` has passed. Prints what it is
-    /// waiting for.
+    /// Repeats `attempt` with backoff until it succeeds, access is denied or `--wait` has passed.
     pub(super) async fn retry<T>(
         &self,
         attempt: impl AsyncFnMut() -> Result<T, Failure>,
@@ -293,7 +290,7 @@ impl<'c> Session<'c> {
         self.skipped_sets.contains(set)
     }
 
-    /// Waits until the master of each of these sets has applied the catalog entries of these topics and of its own set.
+    /// Waits until the master of each of `sets` has applied the catalog entries of `topics` and of its own set.
     pub(super) async fn wait_until_applied(
         &self,
         sets: &BTreeSet<&str>,
@@ -353,7 +350,7 @@ impl<'c> Session<'c> {
             .await?)
     }
 
-    /// Extends a failure's message with the topics that this run leaves paused, and the `mqadmin` command (`undo`) that
+    /// Extends a failure's message with the topics that this run leaves paused, and with the command `undo`, which
     /// unpauses them.
     pub(super) fn with_paused_topics(&self, failure: Failure, undo: &str) -> Failure {
         let mut topics = self.all::<TopicEntry>().unwrap_or_default();
