@@ -5,8 +5,8 @@ use std::cell::Cell;
 use tokio::task::JoinError;
 
 thread_local! {
-    /// Makes `in_thread` run its work on the calling thread. A simulation sets it, because it is reproducible only if
-    /// no other thread takes part.
+    /// Makes `in_thread` run its work on the calling thread. A simulation sets this, because other threads would keep
+    /// it from being reproducible.
     pub(crate) static RUNS_INLINE: Cell<bool> = const { Cell::new(false) };
 }
 

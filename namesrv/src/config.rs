@@ -278,8 +278,8 @@ impl NamesrvConfig {
         ServerTls::from_keys(tls::values(self))
     }
 
-    /// TLS settings for connecting to the other name servers. If this server verifies the certificates of its clients,
-    /// which include those name servers, it also verifies their certificates when it connects to them.
+    /// TLS settings for connecting to the other name servers. They are also this server's clients, so if it verifies
+    /// the certificates of clients, it verifies theirs on outgoing connections too.
     pub(crate) fn client_tls(&self) -> ClientTls {
         let mut tls = ClientTls::of_server(tls::values(self));
         tls.auth_server |= self.tls_auth_client;

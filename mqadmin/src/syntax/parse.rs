@@ -15,9 +15,9 @@ use crate::failure::Failure;
 use crate::options::values::{FreeText, OrEmpty, WrongValue};
 
 pub(crate) fn parse(mut command: Command, words: &[String]) -> Result<ArgMatches, Failure> {
-    // Parse twice. If the user omits a value, the next option may be taken as that value, and a typed parser would
-    // report it as malformed. So the first pass reads values as strings, which lets `check_value_present` report the
-    // omission. The second pass uses the real types.
+    // The first pass reads values as strings, and the second uses the real types. If the user omits a value, the next
+    // option may be taken as that value. A typed parser would report it as malformed, before `check_value_present`
+    // could report the omission.
     let untyped = command.clone().mut_args(|arg| {
         if is_command_specific(&arg) && takes_value(&arg) {
             arg.value_parser(ValueParser::string())
@@ -121,8 +121,7 @@ fn is_named_in_error(arg: &Arg, error: &clap::Error) -> bool {
         })
 }
 
-/// Builds the usage error for a conflict between two of the given options. The error blames the option that declares
-/// the conflict, and says that it has no effect.
+/// The usage error for two conflicting options. It says that the option that declares the conflict has no effect.
 fn conflict_failure(command: &Command, args_in_error: &[&Arg]) -> Option<Failure> {
     args_in_error
         .iter()

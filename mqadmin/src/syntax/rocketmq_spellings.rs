@@ -39,7 +39,7 @@ pub(crate) fn normalise(command: &Command, words: &[String]) -> Vec<String> {
 }
 
 /// Some short options mean one thing in RocketMQ 5 and another in this tool. Their value shows which is meant. Returns
-/// the long option that replaces `word`, or `None` to keep the meaning that clap gives it.
+/// the long option that replaces `word`, or `None` to leave `word` to clap.
 fn disambiguate_short_option(command: &Command, word: &str, next: Option<&str>) -> Option<String> {
     let (letter, attached) = word.split_at_checked(2)?;
     let attached = attached.trim_start_matches('=');

@@ -1,5 +1,5 @@
-//! Finds the inactive broker sets in a catalog, such as draining or retired ones. The name server keeps producers away
-//! from such a set, even if the set still registers writable queues.
+//! Finds the inactive sets in a catalog. The name server keeps producers away from such a set, even if the set still
+//! registers writable queues.
 //!
 //! Name servers of different releases may decode the value of a catalog entry differently. Their copies of the catalog
 //! still cannot diverge, since decoded values are used only in answers and never change the replicated state.
@@ -18,7 +18,7 @@ impl Catalogs {
     }
 
     /// Lists the inactive sets in a header field of `answer`. A proxy keeps a set's queues in its routes while the set
-    /// has no master. This field tells the proxy whether a set is merely down or was taken out of use.
+    /// has no master, so it needs to know whether the set is merely down or was taken out of use.
     pub(crate) fn announce_inactive_sets(&self, answer: Command) -> Command {
         let mut names = Vec::new();
         for cluster in self.clusters() {

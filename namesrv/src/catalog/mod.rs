@@ -3,12 +3,10 @@
 //! To a name server a catalog is a versioned map of opaque values. It decodes only the states of sets
 //! (`inactive_sets`), order configurations (`order`) and accounts (`users`).
 //!
-//! - Each edit raises the catalog's *revision*. A *version* is a catalog's id and a revision; revisions are comparable
-//!   only under the same id.
+//! - Revisions are comparable only under the same catalog id.
 //! - A *proposal* edits an existing catalog. It names the revision at which each of its keys last changed, so that the
 //!   leader can detect conflicts.
-//! - *Staging* uploads a new catalog as a *draft*, in the steps `begin`, `add` and `publish`. The last step replaces
-//!   the cluster's catalog.
+//! - *Staging* uploads a draft, in the steps `begin`, `add` and `publish`.
 //! - The *followers* of a catalog are the broker sets that poll and apply it. They are not Raft followers.
 
 mod followers;

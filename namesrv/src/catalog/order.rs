@@ -75,7 +75,7 @@ impl Catalogs {
                 entry: catalog.setting(topic)?,
             })
         });
-        // `false` sorts first, so an entry with an order configuration wins.
+        // `false` sorts first.
         all.min_by_key(|listed| listed.entry.order.is_none())
     }
 
@@ -119,9 +119,9 @@ impl Catalogs {
         queues.collect()
     }
 
-    /// Returns the value to store when a tool asks to replace `old` with `requested`. Inactive sets are left out, and
-    /// `old` is kept if `requested` only reorders it. Both rules are needed because RocketMQ's `updateTopic -c -o true`
-    /// lists every set of the cluster, in arbitrary order.
+    /// The value to store when a tool asks to replace `old` with `requested`. RocketMQ's `updateTopic -c -o true` lists
+    /// every set of the cluster, in arbitrary order. So inactive sets are left out, and `old` is kept if `requested`
+    /// only reorders it.
     pub(crate) fn corrected_order(
         &self,
         topic: &str,
@@ -132,15 +132,14 @@ impl Catalogs {
         let Some(CatalogTopic { catalog, entry, .. }) = self.find_topic(topic) else {
             return Ok(requested.to_owned());
         };
-        // Drop inactive sets, except during a resize, which has chosen its sets itself.
+        // A resize has chosen its sets itself.
         if !entry.is_paused() {
             parts.retain(|part| catalog.state_of(part.set) == SetState::Active);
         }
         if parts.is_empty() {
             return Err(OrderError::NoActiveSet);
         }
-        // Keep the old value if only the order of the parts differs: reordering would move message keys to other
-        // queues.
+        // Reordering the parts would move message keys to other queues.
         let has_same_parts = |old: &String| {
             parse(old).is_ok_and(|old| BTreeSet::from_iter(&old) == BTreeSet::from_iter(&parts))
         };
@@ -162,9 +161,9 @@ impl Catalogs {
             catalog,
             mut entry,
         } = self.find_topic(topic)?;
-        // Add the field `order` to an entry only if all sets that are not retired run a release that supports it. The
-        // release of a set is unknown until the set reports to this leader. Meanwhile an operator's change goes ahead,
-        // whereas `Adopt` is postponed.
+        // Add the field `order` to an entry only if all sets that are not retired run a release that supports it. A
+        // set's release is unknown until the set reports to this leader. Until then, an operator's change goes ahead,
+        // but `Adopt` is postponed.
         let can_be_postponed = matches!(change, OrderChange::Adopt(_));
         let accepts_order_field = |set| {
             catalog.state_of(set) == SetState::Retired

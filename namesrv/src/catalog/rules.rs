@@ -138,8 +138,7 @@ pub(super) fn check_staging(
     })
 }
 
-/// The change for one step of uploading a draft: begin, add or publish. `None` if the step is a retry of one that is
-/// already done.
+/// `None` if the step is a retry of one that is already done.
 fn staged_change(
     catalogs: &Catalogs,
     cluster: &str,

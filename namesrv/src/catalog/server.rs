@@ -269,8 +269,6 @@ impl CatalogServer {
         proposal: &Proposal,
     ) -> Result<Accepted, Refusal> {
         let catalogs = log.catalogs().borrow();
-        // If a broker set has applied a later revision, the name servers have lost changes, and must not reuse their
-        // revision numbers.
         if let Some(version) = catalogs.version(cluster) {
             self.followers
                 .borrow()

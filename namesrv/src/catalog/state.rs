@@ -100,7 +100,7 @@ pub(super) enum Change {
     PublishDraft,
 }
 
-/// A command had no effect, because another one was applied after it had been validated.
+/// A command had no effect, because another one was applied between its validation and its turn in the log.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 #[error("another change of the catalog came first; repeat this one")]
 pub(crate) struct Overtaken;

@@ -53,7 +53,7 @@ impl UpdateEncoder {
         read: &Read,
     ) -> Result<Bytes, Refusal> {
         // Read the version before waiting for the lock. The answer needs only the changes made before this request
-        // arrived, so it can reuse what another request encodes and caches during the wait.
+        // arrived, so it can reuse a catalog that another request caches during the wait.
         let version_at_arrival = catalogs.borrow().version(cluster);
         let mut cache = self.cache.lock().await;
         let catalog = catalogs.borrow().get(cluster).map(Arc::clone);

@@ -9,8 +9,7 @@ use minimq_protocol::internal::catalog::setting::Kind;
 use super::state::{Catalog, Catalogs, Key, Stored};
 
 impl Catalogs {
-    /// The user entries of each catalog. Their values are wrapped in `Opaque`, which keeps the passwords out of debug
-    /// output.
+    /// The user entries of each catalog. `Opaque` keeps their passwords out of debug output.
     pub(crate) fn users(&self) -> Vec<Content> {
         let to_keyed_entry = |(key, stored): (&Key, &Stored)| {
             let entry = Entry::new(
