@@ -35,8 +35,8 @@ use crate::blocking::in_thread;
 
 /// Maximum size of a request other than a snapshot, bytes.
 const MAX_BODY: usize = 4 << 20;
-/// Once no majority has answered the leader for this long, it stops describing itself as leader. Its peers have started
-/// an election by then.
+/// A leader stops describing itself as leader once no majority has answered it for this long. Its peers have started an
+/// election by then.
 const QUORUM_TIMEOUT_MS: u64 = 5_000;
 
 pub(super) struct Refusal(i32, String);
@@ -131,8 +131,8 @@ impl Consensus {
         }
     }
 
-    /// If the set `name` has had an election after `epoch`, returns the address of the set's last known master, or an
-    /// empty string if there is none. Otherwise returns `None`.
+    /// The address of the last known master of the set `name`, or an empty string if there is none. `None` unless the
+    /// set has had an election after `epoch`.
     pub(crate) fn newer_master(&self, name: &str, epoch: &str) -> Option<String> {
         let brokers = self.brokers.lock();
         self.state_machine.read(|sets| {
@@ -173,8 +173,8 @@ impl Consensus {
         is_ahead() && self.leads() && self.confirm_leadership().await.is_ok() && is_ahead()
     }
 
-    /// Records a broker's heartbeat. The answer is how the broker learns its role, and how a master is told to step
-    /// down. An empty answer names no master, and so gives the broker no role.
+    /// Records a broker's heartbeat. The answer tells the broker its role, and may tell a master to step down. An empty
+    /// answer names no master, and so gives the broker no role.
     fn handle_heartbeat(
         &self,
         request: &Command,
@@ -205,9 +205,9 @@ impl Consensus {
                 );
             }
         }
-        // `Twice` means that a broker with the same `brokerId` but another store id (the identity of its data on
-        // disk) still counts as alive. If the sender seems to have replaced that broker, it is not refused. It merely
-        // gets no role until the old broker times out.
+        // `Twice` means that a broker with the same `brokerId` but another store id still counts as alive. If the
+        // sender seems to have replaced that broker, the sender is not refused, but gets no role until the old broker
+        // times out.
         let mut brokers = self.brokers.lock();
         match brokers.hear(&heartbeat, committed_store, self.now_ms()) {
             Err(Refused::Twice { .. }) if brokers.record_duplicate(&heartbeat) => {
@@ -416,8 +416,7 @@ impl Consensus {
     }
 
     /// Whether the brokers' heartbeats show a master election that this name server has missed because its disk hangs.
-    /// While the disk hangs, Raft cannot learn of a new leader, so the leader that this name server knows may be
-    /// outdated.
+    /// Raft cannot learn of a new leader during the hang, so the known leader may be outdated too.
     pub(crate) fn has_missed_election(&self) -> bool {
         if !self.log.is_stalled() {
             return false;

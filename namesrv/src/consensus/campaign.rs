@@ -56,8 +56,8 @@ impl Consensus {
                 is_early_attempt = self.is_leader_gone(raft).await;
             }
             let started = Instant::now();
-            // An attempt is early if `is_leader_gone` triggers it before the timer expires. It then goes ahead only
-            // with a majority of advance votes. Otherwise a partitioned follower would depose a healthy leader.
+            // An early attempt needs a majority of advance votes. Otherwise a partitioned follower would depose a
+            // healthy leader.
             let should_elect = if is_early_attempt {
                 timeout(
                     PROBE_TIMEOUT + self.fsync_allowance(),
@@ -81,9 +81,9 @@ impl Consensus {
         }
     }
 
-    /// Probes the leader, to detect its loss before the timer expires. This is done only if some broker has the setting
-    /// `quickFailover`. A lost machine may have hosted both the leader and a master, and that master cannot be replaced
-    /// until there is a new leader.
+    /// Probes the leader, to detect its loss before the timer expires. A lost machine may have hosted both the leader
+    /// and a master, and that master cannot be replaced until there is a new leader. Probes only if some broker has the
+    /// setting `quickFailover`.
     async fn is_leader_gone(&self, raft: &Raft<Types>) -> bool {
         let metrics = raft.metrics().borrow().clone();
         let Some(leader) = metrics.current_leader else {
@@ -113,8 +113,8 @@ impl Consensus {
             self.network.hello(ServerId::from_raft_id(leader)),
         )
         .await;
-        // The leader is alive only if the server answers with the same Raft id: a server that has lost its log restarts
-        // with a new id. The silence is checked again, since a heartbeat may have arrived during the probe.
+        // Compare the Raft id, because a server that has lost its log restarts with a new one. Check the silence again,
+        // because a heartbeat may have arrived during the probe.
         let is_alive = matches!(answer, Ok(Ok(hello)) if hello.member(ServerId::from_raft_id(leader)) == leader);
         !is_alive && silence() > max_silence
     }

@@ -21,8 +21,8 @@ use super::peers::ServerId;
 use super::{Consensus, Types};
 use crate::catalog::{self, CatalogCommand, Catalogs, CommandLog, OrderChange};
 
-/// Timeout for one attempt to confirm the leadership. A request may wait for a running attempt and then for its own.
-/// Both must end before its client times out, after 3 s.
+/// Timeout for one attempt to confirm the leadership. A request may wait for a running attempt and then for its own,
+/// and both must end within the client's timeout of 3 s.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(1_400);
 const CONFIRM_BACKOFF: Duration = Duration::from_millis(100);
 
@@ -109,8 +109,7 @@ impl Consensus {
         change: OrderChange,
     ) -> Result<bool, Refusal> {
         let leader = self.leader().ok_or_else(|| self.no_leader_refusal())?;
-        // The leader returns the value of `Catalogs::sequence` after the change. The change is visible here once the
-        // local catalogs have reached that value.
+        // The leader returns the value of `Catalogs::sequence` after the change.
         let sequence = if leader == self.id {
             self.catalog_server
                 .change_order(self, topic, change)

@@ -16,9 +16,8 @@ use super::state::{BrokerSet, Change, Command, Member, Sets};
 const HANDOVER_TIMEOUT_MS: i64 = 10_000;
 
 impl Brokers {
-    /// Returns the commands that the Raft leader should propose now, given the committed state `sets` and the latest
-    /// heartbeats. For each set, it returns only the first of these that is due: new or changed members, a proposed
-    /// in-sync set, or a new master.
+    /// The commands that the Raft leader should propose now. For each set, only the first of these that is due is
+    /// returned: new or changed members, a proposed in-sync set, or a new master.
     ///
     /// `listening_since` is when this name server began to receive heartbeats. With `unclean`, a broker outside the
     /// in-sync set may be elected if no other can.
@@ -121,9 +120,8 @@ impl Brokers {
     }
 
     /// Decides whether the set gets a new master, and which. The regular election, in `decide`, waits for timeouts. An
-    /// early election is possible in two cases: the master is unhealthy or suspected to be down, or all members of a
-    /// new set have reported. No early election is held if an administrator has named a master, because only `decide`
-    /// honours that choice.
+    /// early election is possible if the master is unhealthy or suspected to be down, or if all members of a new set
+    /// have reported. It is skipped if an administrator has named a master, because only `decide` honours that choice.
     fn decide_master(
         &self,
         name: &str,
@@ -207,9 +205,9 @@ pub(super) enum NotRemoved {
 }
 
 impl Brokers {
-    /// Handles an administrator's request for another master. Normally returns `None`, and the election follows later,
-    /// once the current master has handed over or is lost. A command to commit at once is returned in two cases: the
-    /// request names a broker and has `force`, or it names a broker for a set that has never had a master.
+    /// Handles an administrator's request for another master. Normally returns `None`, and the election follows once
+    /// the current master has handed over or is lost. Returns a command to commit at once if the request names a
+    /// broker, and either has `force` or is for a set that has never had a master.
     pub(super) fn request_election(
         &mut self,
         sets: &Sets,
@@ -363,9 +361,9 @@ fn next_epoch(set: &BrokerSet, heartbeats: &BTreeMap<i64, &Heartbeat>, accepts_l
 }
 
 impl Broker {
-    /// The change that adds or updates this broker as a member, if needed. If the set has a member with the same
-    /// `brokerId` but another store id, this broker replaces that member only if `is_warmed_up`. By then the old member
-    /// has had time to send a heartbeat, if it is still running.
+    /// The change that adds or updates this broker as a member, if needed. The broker replaces a member with the same
+    /// `brokerId` but another store id only if `is_warmed_up`, because the old member may still be running and needs
+    /// time to send a heartbeat.
     fn membership_change(&self, id: i64, set: &BrokerSet, is_warmed_up: bool) -> Option<Change> {
         let known = set.members.get(&id);
         if known == Some(&self.member)
@@ -380,8 +378,8 @@ impl Broker {
     /// The change to the in-sync set that this broker proposes. The broker must be the current master, and its proposal
     /// must be based on the current version.
     ///
-    /// Non-members are dropped from the proposal. If they were its only difference from the committed in-sync set, a
-    /// change is still returned, because the master cannot propose again until the version advances.
+    /// Non-members are dropped from the proposal. A change is returned even if the rest equals the committed in-sync
+    /// set, because the master cannot propose again until the version advances.
     fn in_sync_change(&self, id: i64, set: &BrokerSet) -> Option<Change> {
         let (version, proposed) = self.proposal.as_ref()?;
         let member = set.members.get(&id);

@@ -8,8 +8,8 @@
 //! 3. If all in-sync brokers are alive but none is intact, the broker with the most complete log.
 //! 4. With `enableElectUncleanMaster`, the broker with the most complete log in any case.
 //!
-//! An intact log still has every message that its broker has acknowledged. Cases 3 and 4 are unclean elections: they
-//! may lose such messages. The most complete log is the one with the highest `(log_epoch, log_end)`.
+//! Cases 3 and 4 are unclean elections: they may lose acknowledged messages. The most complete log is the one with the
+//! highest `(log_epoch, log_end)`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -147,7 +147,6 @@ pub(super) fn decide(
     } else if !is_warmed_up {
         return Decision::Wait;
     }
-    // A new master is needed. The administrator's choice wins if it has all acknowledged messages.
     if let Some(preferred) = preferred {
         let heartbeat = alive.get(&preferred);
         if heartbeat.is_some_and(|heartbeat| heartbeat.intact && heartbeat.electable)
@@ -193,7 +192,7 @@ pub(super) fn elect_first(alive: &BTreeMap<i64, &Heartbeat>) -> Decision {
 }
 
 /// Elects the successor of a master among the live in-sync brokers with intact logs. Avoids brokers with recent write
-/// failures, and also `failed`, which is a master that did not assume its role.
+/// failures, and `failed`, a master that did not assume its role.
 pub(super) fn elect_successor(
     set: &BrokerSet,
     alive: &BTreeMap<i64, &Heartbeat>,

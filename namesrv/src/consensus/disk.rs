@@ -68,8 +68,8 @@ impl RealFolder {
 
 impl Drop for RealFolder {
     fn drop(&mut self) {
-        // Unlock explicitly. Closing releases the lock only when the last copy of the descriptor is closed, and a child
-        // process holds a copy between fork and exec.
+        // Closing would release the lock only with the last copy of the descriptor, and a child process holds a copy
+        // between fork and exec.
         self.unlock();
     }
 }

@@ -38,9 +38,8 @@ impl Consensus {
         })
     }
 
-    /// Whether another Raft group may have managed a broker that this group has not admitted. The sign is that the
-    /// broker has seen an election (its epoch is above 0), although this name server has had no earlier heartbeat from
-    /// its store.
+    /// Whether another Raft group may have managed a broker that this group has not admitted. That is assumed if the
+    /// broker has seen an election, although this name server has had no earlier heartbeat from its store.
     pub(super) fn may_be_of_other_group(&self, heartbeat: &ReportMemberRequest<'_>) -> bool {
         let brokers = self.brokers.lock();
         let set = brokers.sets.get(heartbeat.broker_name);

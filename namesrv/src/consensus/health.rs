@@ -10,7 +10,7 @@
 //! false for that member, and elections avoid it.
 //!
 //! No failover helps if all members have the same problem. So a disk is slow only in comparison with the others, and a
-//! master is replaced only if a slave is better off. Replacing a healthy master by mistake loses no messages, because
+//! master is replaced only if a slave is healthier. Replacing a healthy master by mistake loses no messages, because
 //! the new master takes over only when the old one can no longer accept sends.
 
 use std::collections::BTreeMap;
@@ -103,8 +103,8 @@ impl MemberHealth {
         .find_map(|(has_it, text)| has_it.then_some(text))
     }
 
-    /// The health after a heartbeat. `others` are the sync times of the healthy members. `has_successor` means that the
-    /// member is master, and a slave could take over.
+    /// The health after a heartbeat. `others` are the sync times of the other healthy members. `has_successor` means
+    /// that the member is master, and a slave could take over.
     fn updated(
         self,
         sample: HealthSample,
