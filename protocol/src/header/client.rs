@@ -34,8 +34,8 @@ header! {
         bname: Option<&'a str> = b"bname",
     }
 
-    /// Request `RESUME_CHECK_HALF_MESSAGE` (323): restarts the transaction checks of a half message that the broker has
-    /// stopped checking and moved to `TRANS_CHECK_MAX_TIME_TOPIC`.
+    /// Request `RESUME_CHECK_HALF_MESSAGE` (323): restarts the transaction checks of a half message in
+    /// `TRANS_CHECK_MAX_TIME_TOPIC`, where the broker puts the messages that it has stopped checking.
     pub struct ResumeCheckHalfMessageRequest<'a> {
         /// The message's offset id.
         msg_id: Option<&'a str> = b"msgId",
@@ -49,7 +49,7 @@ pub const TRANSACTION_COMMIT: i32 = 8;
 /// `commitOrRollback`: discard the message.
 pub const TRANSACTION_ROLLBACK: i32 = 12;
 
-/// A header field that mini-MQ adds to an ordered consumer's request to lock queues. With it, the consumer also takes
-/// over the locks of clients that have left the group. A broker that supports the field echoes it in its answer.
+/// A header field that mini-MQ adds to a request to lock queues: the consumer also takes over the locks of clients that
+/// have left the group. A broker that supports the field echoes it in its answer.
 #[doc(hidden)]
 pub const FROM_FORMER_MEMBERS: &str = "fromFormerMembers";

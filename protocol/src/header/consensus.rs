@@ -1,6 +1,5 @@
-//! Headers for automatic failover, in which the name servers form a Raft group and elect the master of each broker set.
-//! Codes 1005 and 1011 are from RocketMQ 5.x, which calls such a name server a *controller*. Only mini-MQ has the other
-//! codes.
+//! Headers for automatic failover. Codes 1005 and 1011 are from RocketMQ 5.x, which calls a name server that elects
+//! masters a *controller*. Only mini-MQ has the other codes.
 
 use std::borrow::Cow;
 
@@ -31,7 +30,7 @@ header! {
         broker_name: &'a str = b"brokerName",
         /// The broker's id within the set.
         broker_id: i64 = b"brokerId",
-        /// Identifies the data on the broker's disk, so that a wiped broker is not mistaken for its former self.
+        /// Identifies the data on the broker's disk, so that the name servers notice when it has been wiped.
         store_id: &'a str = b"storeId",
         /// The address at which clients reach the broker.
         broker_addr: &'a str = b"brokerAddr",
@@ -44,9 +43,9 @@ header! {
         /// The epoch in which the last record of the broker's log was written.
         log_epoch: i64 = b"logEpoch",
         log_end: i64 = b"logEnd",
-        /// Whether its log has every message it acknowledged.
+        /// Whether the broker's log has every message that the broker has acknowledged.
         intact: bool = b"intact",
-        /// Whether it may become master.
+        /// Whether the broker may become master.
         electable: bool = b"electable" or true,
         /// Whether the broker is stopping, so that another one must take over at once.
         leaving: bool = b"leaving" or false,
@@ -102,8 +101,8 @@ header! {
         step: &'a str = b"step",
         /// Id of the receiving name server.
         to: &'a str = b"to",
-        /// The expected id of the data on the receiver's disk. A receiver that was wiped has another id, and refuses
-        /// the message. Absent in `hello`.
+        /// The expected id of the data on the receiver's disk. A wiped receiver has another id, and refuses the
+        /// message. Absent in `hello`.
         store: Option<&'a str> = b"store",
     }
 }

@@ -40,7 +40,7 @@ header! {
         /// One character for each evaluated record, in order: `1` to keep it, `0` to drop it. Any further records were
         /// not evaluated.
         verdicts: &'a str = b"verdicts" or "",
-        /// If the filter failed, the reason. The filter failed on the first record that has no verdict.
+        /// Why the filter has failed, if it has. The failed record is the first one without a verdict.
         failure: Option<&'a str> = b"failure",
     }
 }

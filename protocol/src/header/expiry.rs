@@ -8,9 +8,8 @@ use super::header;
 pub const NAME_SERVER_TIME: &str = "nameServerTime";
 
 header! {
-    /// Request `PREVIEW_EXPIRY` (code 31080): asks how many messages would expire after a change of retention, without
-    /// making the change. The change is either to the `attributes` of `topic` or, if `topic` is absent, to the broker
-    /// settings in the request body (formatted as for `UPDATE_BROKER_CONFIG`).
+    /// Request `PREVIEW_EXPIRY` (31080): asks how many messages a change of retention would expire. If `topic` is set,
+    /// the change is in `attributes`. Otherwise the body has broker settings, formatted as for `UPDATE_BROKER_CONFIG`.
     #[doc(hidden)]
     #[non_exhaustive]
     pub struct PreviewExpiryRequest<'a> {

@@ -1,5 +1,5 @@
-//! Request and answer headers for filter servers. A consumer uploads its filter, and then pulls from the filter server
-//! with an ordinary [`super::PullMessageRequest`].
+//! Headers for filter servers. A consumer uploads its filter, and then pulls from the filter server with an ordinary
+//! [`super::PullMessageRequest`].
 
 use super::header;
 
@@ -23,8 +23,7 @@ header! {
         broker_id: i64 = b"brokerId",
     }
 
-    /// Request `REGISTER_MESSAGE_FILTER_CLASS` (302), with which a consumer uploads a filter. The body is the filter's
-    /// code.
+    /// Request `REGISTER_MESSAGE_FILTER_CLASS` (302), with which a consumer uploads a filter's code as the body.
     pub struct RegisterMessageFilterClassRequest<'a> {
         consumer_group: &'a str = b"consumerGroup",
         topic: &'a str = b"topic",

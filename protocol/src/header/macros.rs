@@ -59,9 +59,8 @@ macro_rules! header_impl {
 ///
 /// - `@decode` builds the struct, and returns errors with `?`. It collects all raw values before it parses them, so
 ///   only the last value of a repeated field must be valid.
-/// - `@absent` handles a missing field: it uses the `or` value, if there is one. Otherwise an `Option` becomes `None`,
-///   and any other type is an error.
-/// - `@write` writes all fields to the sink.
+/// - `@absent` gives a missing field its `or` value. Without one, an `Option` becomes `None`, and any other type is an
+///   error.
 macro_rules! header_fields {
     (@decode $ext:ident, $name:ident, $($field:ident: $type:ty = $key:literal $(or $default:expr)?,)*) => {{
         $( let mut $field = None; )*
@@ -92,7 +91,6 @@ macro_rules! header_fields {
     }};
 }
 
-/// Turns a wire name into a constant `FieldName`.
 macro_rules! field_name {
     ($key:literal) => {{
         use $crate::header::macros::{joined, key_text};

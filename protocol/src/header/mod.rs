@@ -1,9 +1,10 @@
-//! Typed headers of the remoting protocol (`CommandCustomHeader` of RocketMQ 4.9.8). Each request code has a struct for
-//! its ext fields. It works with both wire encodings, JSON and binary, because both are read into [`ExtFields`].
+//! Typed headers of the remoting protocol (`CommandCustomHeader` of RocketMQ 4.9.8): a struct for the ext fields of
+//! each request code. The structs are decoded from [`ExtFields`], so they work with both wire encodings, JSON and
+//! binary.
 //!
-//! The submodules declare these structs with the macro `header!`, one family of codes each. A struct has the name of
-//! the Java class, without `Header`. A field is required unless its type is `Option` or its declaration ends in
-//! `or DEFAULT`. Strings borrow from the command, and unknown fields are ignored.
+//! The submodules declare these structs with the macro `header!`. A struct has the name of the Java class, without
+//! `Header`. A field is required unless its type is `Option` or its declaration ends in `or DEFAULT`. Strings borrow
+//! from the command, and unknown fields are ignored.
 
 use std::borrow::Cow;
 
@@ -116,7 +117,7 @@ impl HeaderError {
     }
 }
 
-/// A header without fields, for answers without a header, and for requests whose fields are not needed.
+/// For answers without header fields, and for requests whose fields are not needed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NoHeader;
 
@@ -219,9 +220,9 @@ pub fn is_true(text: &[u8]) -> bool {
     text == b"1" || text.eq_ignore_ascii_case(b"true")
 }
 
-/// Boolean fields that must be spelled correctly, because they choose what an admin request changes: a misspelt `true`
-/// would otherwise count as false, and the request would still report success. In all other boolean fields an unknown
-/// text counts as false, as in RocketMQ, because clients depend on that.
+/// Boolean fields that reject an unknown text, because they choose what an admin request changes. Otherwise a misspelt
+/// `true` would count as false, and the request would still report success. Other boolean fields read an unknown text
+/// as false, as in RocketMQ, because clients depend on that.
 const STRICT_BOOLEANS: &[&str] = &[
     "admin",
     "cleanOffset",

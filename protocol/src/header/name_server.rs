@@ -3,9 +3,9 @@
 
 use super::header;
 
-/// An ext field that negotiates incremental registrations (103). The broker sets it in a request, and a name server
-/// that supports them repeats it in the answer. Such a name server treats a registration with a single topic as an
-/// update of just that topic. Other name servers would conclude that the broker has no other topics.
+/// An ext field that negotiates incremental registrations (103). The broker sets it, and a name server that supports
+/// them echoes it. Such a name server treats a registration with a single topic as an update of just that topic. Other
+/// name servers would conclude that the broker has no other topics.
 pub const TAKES_PARTS: &str = "takesParts";
 
 /// An ext field of mini-MQ in the registration (103) of an elected master: the epoch of its election. A name server
@@ -63,7 +63,7 @@ header! {
     /// Request `REGISTER_BROKER` (103).
     pub struct RegisterBrokerRequest<'a> {
         broker_name: &'a str = b"brokerName",
-        /// Where clients reach it, `ip:port`.
+        /// Where clients reach the broker, `ip:port`.
         broker_addr: &'a str = b"brokerAddr",
         cluster_name: &'a str = b"clusterName",
         /// Where slaves fetch the log, `ip:port`.

@@ -1,5 +1,4 @@
-//! The headers for pulling messages, looking up messages, and reading or committing queue offsets (`RequestCode` of
-//! RocketMQ 4.9.8).
+//! Headers for pulls, message lookups and queue offsets (`RequestCode` of RocketMQ 4.9.8).
 
 use super::header;
 

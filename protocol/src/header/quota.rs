@@ -8,19 +8,19 @@ pub const RETRY_AFTER_MS: &str = "retryAfterMs";
 /// makes a request on the client's behalf. That account's quotas then apply.
 pub const FOR_ACCOUNT: &str = "forAccount";
 
-/// A frame flag on a send that is pipelined behind others. If a quota refuses one of those, this send must not be
-/// stored before the retry. So the broker refuses sends with this flag until one has [`FLAG_RESUMES`]. It does so
-/// separately for each connection, producer group and queue. RocketMQ ignores these two flags.
+/// A frame flag on a send that is pipelined behind others. It keeps the send from overtaking one that a quota has
+/// refused: after a refusal, the broker refuses all sends with this flag until one has [`FLAG_RESUMES`]. The broker
+/// tracks this for each connection, producer group and queue. RocketMQ ignores both flags.
 pub const FLAG_FOLLOWS: i32 = 1 << 8;
 /// A frame flag on the first retry after a quota refusal: the producer has received all refusals, and resends from its
 /// oldest refused message.
 pub const FLAG_RESUMES: i32 = 1 << 9;
 
 header! {
-    /// The header of `UPDATE_ACCOUNT_QUOTA` (request code 31085), which changes an account's quotas.
+    /// Request `UPDATE_ACCOUNT_QUOTA` (31085).
     #[non_exhaustive]
     pub struct UpdateAccountQuotaRequest<'a> {
-        /// The account's name: either from the ACL file `plain_acl.yml`, or of a user created through the admin API.
+        /// The account's name.
         account: &'a str = b"account",
         /// Comma-separated changes: `+key=value` sets a quota, and `-key` removes it.
         attributes: &'a str = b"attributes",

@@ -1,6 +1,5 @@
-//! Headers for receive mode (POP in RocketMQ 5.x). A received message is *invisible*, or hidden from its group, for a
-//! limited time. The consumer acknowledges it with a receipt handle. If that time ends first, the message is delivered
-//! again.
+//! Headers for receive mode. A received message is *invisible* to its group for a limited time. It is delivered again
+//! unless the consumer acknowledges it in that time, with a receipt handle.
 
 use std::fmt;
 
@@ -142,8 +141,7 @@ impl fmt::Display for ReceiptHandle<'_> {
             queue_id,
             offset,
         } = self;
-        // Writes the format that `parse` reads, with the message's own offset as `startOffset` and 0 as `retry`.
-        // `parse` skips both.
+        // `parse` skips `startOffset` and `retry`, which are written as the message's own offset and 0.
         write!(
             f,
             "{offset} {pop_time} {invisible_time} {revive_qid} 0 {broker_name} {queue_id} {offset}"

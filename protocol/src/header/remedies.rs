@@ -6,8 +6,8 @@ use std::ops::Range;
 use super::header;
 
 header! {
-    /// Request `GET_DEAD_LETTERS` (31005). The body of the answer has the queue offsets of the group's dead letters
-    /// that are not handled, as [`ranges_text`] writes them.
+    /// Request `GET_DEAD_LETTERS` (31005). The answer's body has the queue offsets of the group's unhandled dead
+    /// letters, as [`ranges_text`] writes them.
     pub struct GetDeadLettersRequest<'a> {
         group: &'a str = b"group",
     }
@@ -33,7 +33,7 @@ header! {
         group: &'a str = b"group",
         topic: &'a str = b"topic",
         queue_id: i32 = b"queueId",
-        /// The offset at which the sender believes the group to be. If that is wrong, the broker refuses the move.
+        /// The group's expected current offset. The broker refuses the move if the group is elsewhere.
         from: i64 = b"from",
         /// The group's new offset.
         to: i64 = b"to",

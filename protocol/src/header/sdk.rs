@@ -1,5 +1,4 @@
-//! The ext fields that a proxy adds when it calls a broker on behalf of an SDK client, and the headers of
-//! `DESCRIBE_FOR_SDK`, with which a proxy fetches topic and group settings for such a client.
+//! The ext fields and headers with which a proxy calls a broker on behalf of an SDK client.
 
 use std::net::SocketAddr;
 
@@ -8,9 +7,8 @@ use crate::Command;
 
 /// The ext field with the SDK client's `ip:port`. Its presence marks a request as proxied.
 pub const SDK_PEER: &str = "sdkPeer";
-/// A proxy sends a heartbeat with this ext field to learn when a client loses a permission. Such a heartbeat registers
-/// no client, but is a long poll that lasts for the field's value in ms. The broker refuses it as soon as the client
-/// loses a permission that the heartbeat needs.
+/// Turns a heartbeat into a long poll that lasts for the field's value in ms, and registers no client. The broker
+/// refuses the poll as soon as the client loses a permission that the heartbeat needs, so the proxy learns of the loss.
 pub const WATCH_RIGHTS: &str = "watchRightsMillis";
 /// A heartbeat or a receive with this ext field creates no group, and is refused with `SUBSCRIPTION_GROUP_NOT_EXIST` if
 /// its group is missing. The proxy can then have the group's settings copied from another broker set.
@@ -27,9 +25,9 @@ pub const LARGEST_BODY: &str = "maxMessageSize";
 /// client makes calls through any proxy.
 #[doc(hidden)]
 pub const SDK_CLIENT: &str = "sdkClient";
-/// A `CHANGE_MESSAGE_INVISIBLETIME` request with this ext field changes no timeout. Instead it confirms that a batch of
-/// received messages has reached the client. The request names the first message of the batch. Without this
-/// confirmation, the broker would deliver the batch again.
+/// A `CHANGE_MESSAGE_INVISIBLETIME` request with this ext field changes no timeout. It confirms that the batch that
+/// starts with the named message has reached the client. Without this confirmation, the broker would deliver the batch
+/// again.
 #[doc(hidden)]
 pub const SDK_PASSED_ON: &str = "sdkPassedOn";
 /// Marks the heartbeat of a client that has no Telemetry stream (the gRPC stream for requests to the client) at this
@@ -56,7 +54,8 @@ header! {
         signature: Option<&'a str> = b"sdkSignature",
     }
 
-    /// Request `DESCRIBE_FOR_SDK` (31040). Without a topic and a group it only checks the account.
+    /// Request `DESCRIBE_FOR_SDK` (31040), which fetches topic and group settings. Without a topic and a group it only
+    /// checks the account.
     pub struct DescribeForSdkRequest<'a> {
         topic: Option<&'a str> = b"topic",
         /// Whether to create that topic if the broker's settings allow it.

@@ -31,7 +31,7 @@ header! {
         unit_mode: bool = b"unitMode" or false,
         /// Overrides the consumer group's retry limit, for a message sent to a `%RETRY%` topic.
         max_reconsume_times: Option<i32> = b"maxReconsumeTimes",
-        /// Whether the body is a batch. The broker decides that by this field, not by the request code.
+        /// Whether the body is a batch. The broker goes by this field, not by the request code.
         batch: bool = b"batch" or false,
         bname: Option<&'a str> = b"bname",
     }
@@ -131,10 +131,10 @@ header! {
 /// as the property `LAST_ERROR`.
 pub const LAST_ERROR: &str = "lastError";
 
-/// The maximum length of a consumer's error text, in bytes.
+/// In bytes.
 const MAX_ERROR_LEN: usize = 1024;
 
-/// Truncates a consumer's error text to the maximum length, and puts it on one line.
+/// Truncates a consumer's error text to `MAX_ERROR_LEN` bytes, and puts it on one line.
 #[must_use]
 pub fn error_text(text: &str) -> String {
     text[..text.floor_char_boundary(MAX_ERROR_LEN)]

@@ -4,9 +4,9 @@
 
 use super::header;
 
-/// The value of [`ListUsersRequest::reveal`] that asks for passwords. It is deliberately unusual. A request's signature
-/// covers the values of its fields but not their names. If the value were `true`, an eavesdropper could take the
-/// signature of any request that has a field with that value, and reuse it to read the passwords.
+/// The value of [`ListUsersRequest::reveal`] that asks for passwords. It is deliberately unusual, because a request's
+/// signature covers the values of its fields but not their names. If it were `true`, an eavesdropper could reuse the
+/// signature of any request with that value to read the passwords.
 pub const REVEAL_PASSWORDS: &str = "passwords of all users";
 
 header! {

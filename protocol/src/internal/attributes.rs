@@ -13,7 +13,6 @@ pub struct Attribute {
     is_fixed: bool,
 }
 
-/// The values that an attribute may have.
 enum AllowedValues {
     OneOf(&'static [&'static str]),
     Number {
@@ -31,7 +30,7 @@ pub const SEND_RATE: Attribute =
     Attribute::number("send.rate", 1..=i64::MAX, "messages per second");
 /// A quota of a topic's or an account's producers.
 pub const SEND_BYTES: Attribute = Attribute::number("send.bytes", 1..=i64::MAX, "bytes per second");
-/// A quota of a topic: how much of a broker's commit log it may take.
+/// How much of a broker's commit log a topic may take.
 pub const LOG_BYTES: Attribute = Attribute::number("log.bytes", 1..=i64::MAX, "bytes");
 /// The quota of a group's or an account's consumers.
 pub const CONSUME_RATE: Attribute =
@@ -229,8 +228,8 @@ impl Owner {
                 None if self == Self::Topic => {
                     return Err(AttributeError::NoSign(prefixed_key.clone()));
                 }
-                // For a group or account, a key without a sign also sets the attribute. Tools read a group's settings,
-                // which have no signs, and write them back as they are.
+                // For a group or account, a key without a sign also sets the attribute, because tools write back the
+                // settings that they have read, which have no signs.
                 None => prefixed_key,
             };
             self.check(key, value)?;
@@ -240,8 +239,8 @@ impl Owner {
     }
 
     /// Drops from `changes` the removals of attributes that are already absent. RocketMQ's tools send the same request
-    /// to every master. If the masters share their settings cluster-wide, the first request removes the attribute for
-    /// all of them. The later requests must still succeed.
+    /// to every master. With a catalog, the first request removes the attribute at all masters, and the later requests
+    /// must still succeed.
     pub fn without_redundant_removals(
         self,
         changes: Option<&Attributes>,

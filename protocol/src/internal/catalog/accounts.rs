@@ -24,7 +24,7 @@ setting! {
 
 setting! {
     /// A counter of user deletions. The highest revision among the user entries and this one tells when the users last
-    /// changed. Without it a deletion would go unnoticed, because it leaves no entry.
+    /// changed. Without the counter a deletion would go unnoticed, because it leaves no entry.
     pub struct UserDeletions: UserDeletions {
         count: i64 = "count";
     }
@@ -39,7 +39,7 @@ setting! {
 }
 
 setting! {
-    /// The quotas of a user, or of an account in `plain_acl.yml`, the ACL file of RocketMQ 4.x.
+    /// The quotas of an account.
     pub struct QuotaEntry: AccountQuota {
         /// The limits, such as `send.rate`.
         attributes: Attributes = "attributes";
