@@ -1,6 +1,4 @@
 //! A whole cluster that runs in this process, on its own threads, for development and tests.
-//!
-//! In [`ClusterBuilder`], `brokers` is the number of masters, and `replicas` counts a master together with its slaves.
 
 mod broker_keys;
 mod catalog;
@@ -41,7 +39,7 @@ pub struct ClusterBuilder {
     catalog: CatalogMode,
     /// Where the user's broker keys come from: a file, the environment, and calls of `set`.
     config_sources: Sources,
-    /// The TLS and metrics keys, which `start` copies from the brokers' configuration for every role.
+    /// The brokers' TLS and metrics keys, which `start` copies for every role.
     shared_settings: Settings,
     /// Derived by `start` from the brokers' keys and the data folder.
     name_server_setup: name_servers::Setup,
@@ -77,8 +75,8 @@ impl ClusterBuilder {
         self
     }
 
-    /// Keeps this many copies of each broker's messages instead of one, by starting slaves. A send is answered when a
-    /// slave has the message too, unless the broker key `brokerRole` is `ASYNC_MASTER`.
+    /// Keeps this many copies of each broker's messages instead of one: the master's, and one for each slave. A send is
+    /// answered when a slave has the message too, unless the broker key `brokerRole` is `ASYNC_MASTER`.
     #[must_use]
     pub fn replicas(mut self, replicas: usize) -> Self {
         self.replicas = replicas.max(1);
@@ -161,7 +159,7 @@ impl ClusterBuilder {
         if let Some(warning) = security.warning() {
             tracing::warn!("{warning}");
         }
-        // All roles share the user's TLS and metrics keys, except the metrics port, because each role needs its own.
+        // Each role needs its own metrics port.
         self.shared_settings = security::explicit_settings(&first_broker, |key| {
             key.starts_with("metrics") && key != "metricsPromExporterPort"
         });
@@ -341,7 +339,7 @@ impl Cluster {
         let Some(thread) = self.thread.take() else {
             return Ok(());
         };
-        // The thread ends by itself now; waiting for it must not block this runtime.
+        // Dropping `commands` ends the thread. Joining it must not block this runtime.
         match tokio::task::spawn_blocking(move || thread.join()).await {
             Ok(Ok(stopped)) => stopped,
             _ => Err("the cluster did not stop cleanly: its thread panicked".to_owned()),

@@ -1,4 +1,4 @@
-//! Sets up the catalog of an embedded cluster. A master that applies the catalog is one of its *members*.
+//! Sets up the catalog of an embedded cluster. The masters that apply the catalog are its *members*.
 
 use std::time::Duration;
 
@@ -17,8 +17,8 @@ use crate::security::Security;
 
 /// Marks a data folder that has a catalog. Every later start then enables catalog storage in the name servers.
 const MARKER_FILE: &str = "has-catalog";
-/// How long the cluster's start waits for brokers to apply the catalog. By default a broker stops waiting for the
-/// catalog sooner, but the user can make its wait (`catalogWaitMillis`) infinite.
+/// How long a start waits for the brokers to apply the catalog. The limit is needed because the user can make a
+/// broker's own wait (`catalogWaitMillis`) infinite.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Whether a start gives the cluster a catalog. A data folder that has one always keeps it.
@@ -28,7 +28,7 @@ pub(crate) enum CatalogMode {
     IfPresent,
     /// A new data folder gets a catalog. If that is impossible, the start warns and goes on.
     InNewFolder,
-    /// Create a catalog if there is none, and fail to start if that is impossible.
+    /// The start creates a catalog if there is none, and fails if that is impossible.
     Required,
     /// The start fails if the data folder has a catalog.
     Forbidden,
@@ -84,8 +84,7 @@ impl ClusterBuilder {
                 folder.display()
             )));
         }
-        // Brokers are named in sequence. If the next name after this start's brokers has a store, an earlier start had
-        // more brokers.
+        // Brokers are named in sequence, so a store under the next name shows that an earlier start had more brokers.
         let left_out = broker_name(self.brokers);
         if has_catalog && folder.join(&left_out).exists() {
             tracing::warn!(
@@ -129,9 +128,9 @@ impl ClusterBuilder {
             return Ok(());
         }
         let Security { tls, account, .. } = self.security()?;
-        // A master is `Outside` if its settings do not come from the existing catalog. For a cluster's only master,
-        // this happens when its store is restored from a backup. It may join with the restored settings, because no
-        // other master depends on the catalog.
+        // A master is `Outside` if its settings do not come from the existing catalog, as after its store is restored
+        // from a backup. A cluster's only master may join with the restored settings, because no other master depends
+        // on the catalog.
         let is_restored = self.catalog == CatalogMode::InNewFolder
             && self.brokers == 1
             && memberships == [CatalogMembership::Outside];

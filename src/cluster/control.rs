@@ -17,8 +17,8 @@ use crate::defaults::DRAIN_TIMEOUT;
 use crate::error::ClusterError;
 use crate::name_servers;
 
-/// How long a starting name server waits for the brokers to register, and a starting filter server waits to register
-/// with its broker. The wait is limited, because the other roles may be stopped, or be electing a master.
+/// How long a starting name server waits for the brokers to register, and how long a starting filter server waits to be
+/// registered. The wait is limited, because the other roles may be stopped, or be electing a master.
 const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a name server may take to release its files after its stop.
 const LOCK_RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -134,7 +134,7 @@ impl Cluster {
     }
 }
 
-/// A role by its index in [`Roles`], which keeps masters and slaves in one list of brokers.
+/// A role's index in [`Roles`], where masters and slaves share one list.
 #[derive(Clone, Copy)]
 enum RoleIndex {
     NameServer(usize),
@@ -362,8 +362,7 @@ impl ClusterBuilder {
         let Some(ports) = roles.filter_servers[index].ports_if_stopped() else {
             return Ok(());
         };
-        // The list has `self.filter_servers` filter servers for each broker in turn, so the quotient is the broker's
-        // index.
+        // The filter servers are grouped by broker, so the quotient is the broker's index.
         let running = self.start_filter_server(index / self.filter_servers, roles, ports)?;
         if tokio::time::timeout(REGISTRATION_TIMEOUT, running.registered())
             .await

@@ -30,8 +30,8 @@ pub(super) struct Roles {
     /// The address by which the roles reach each other.
     internal_ip: IpAddr,
     pub(super) name_servers: Vec<Slot<minimq_namesrv::Running>>,
-    /// While these guards live, clients in this process, such as the web console, reach the name servers even if the
-    /// advertised addresses are unreachable from here.
+    /// While these guards live, clients in this process, such as the web console, can reach the name servers even if
+    /// the advertised addresses are unreachable from this machine.
     name_server_ports: Vec<Arc<LocalServer>>,
     uses_elections: bool,
     pub(super) brokers: Vec<Slot<Running>>,
@@ -41,8 +41,7 @@ pub(super) struct Roles {
     broker_hosts: Vec<String>,
     /// For each broker, the settings of its filter servers.
     filter_settings: Vec<Settings>,
-    /// The indexes in `brokers` of the masters, in the order of their names. They are recorded when the cluster has
-    /// started.
+    /// The indexes in `brokers` of the masters when the cluster started, in the order of their names.
     pub(super) masters: Vec<usize>,
     /// The indexes in `brokers` of the slaves: the first slave of each master, then the second of each, and so on.
     pub(super) slaves: Vec<usize>,
@@ -79,8 +78,8 @@ impl Roles {
         }
     }
 
-    /// Fills `masters` and `slaves` by asking each broker. The masters need not be the brokers that started first,
-    /// because a master chosen with `mqadmin electMaster` stays master after a restart.
+    /// The masters need not be the brokers that started first, because a master chosen with `mqadmin electMaster` stays
+    /// master after a restart.
     fn record_masters(&mut self) {
         let mut all: Vec<_> = self.running_brokers().enumerate().collect();
         all.sort_by_cached_key(|(_, running)| {
@@ -327,7 +326,7 @@ impl ClusterBuilder {
         }
         let started = Broker::start_at(config, port, |_| {}).await;
         let running = started.map_err(|source| self.broker_start_error(index, source))?;
-        // The broker reports this to tools: it is hosted by `minimq`, and has no peer nodes.
+        // The default tells tools that `minimq` hosts the broker, and that there are no peer nodes.
         declare_deployment(&running, Deployment::default());
         roles.local_brokers.add(&running);
         Ok(running)

@@ -7,8 +7,8 @@ use std::time::Duration;
 use minimq_remoting::address::reserve;
 use tokio::net::TcpSocket;
 
-/// A port can stay in use briefly after its server has stopped: if this process is spawning a child just then, the
-/// child holds a copy of the listening socket. So binding the port is retried.
+/// A port can stay in use briefly after its server has stopped, because a child process that is being spawned holds a
+/// copy of the listening socket.
 const MAX_RESERVE_ATTEMPTS: u32 = 100;
 const RESERVE_BACKOFF: Duration = Duration::from_millis(10);
 

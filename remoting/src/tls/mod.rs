@@ -1,5 +1,4 @@
-//! TLS settings of servers and clients, read from RocketMQ's `tls.*` configuration keys (`TlsSystemConfig` of RocketMQ
-//! 4.9.8), and their errors.
+//! TLS settings of servers and clients, read from the `tls.*` keys of RocketMQ 4.9.8 (`TlsSystemConfig`).
 
 #[cfg(not(feature = "tls"))]
 mod absent;
@@ -52,8 +51,8 @@ pub enum ClientAuth {
     Require,
 }
 
-/// TLS settings of a server. As in RocketMQ, the default accepts plain and TLS connections on each port, and uses a
-/// certificate that is generated at start and that clients cannot verify.
+/// TLS settings of a server. As in RocketMQ, the default accepts both plain and TLS connections on each port. Its
+/// certificate is generated at startup, so clients cannot verify it.
 #[derive(Debug, Clone)]
 pub struct ServerTls {
     /// `tls.server.mode`
@@ -168,8 +167,8 @@ impl ServerTls {
 }
 
 impl ClientTls {
-    /// The settings for a server's outgoing connections, from its `tls.client` keys. If those name no certificate or
-    /// no trusted authorities, the ones of the `tls.server` keys are used.
+    /// The settings for a server's outgoing connections, from its `tls.client` keys. The certificate and the trusted
+    /// authorities default to those of the `tls.server` keys.
     #[doc(hidden)]
     pub fn of_server(value: impl Fn(&str) -> Option<String>) -> Self {
         let (server, mut client) = (ServerTls::from_keys(&value), Self::from_keys(&value));

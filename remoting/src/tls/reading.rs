@@ -16,7 +16,6 @@ use crate::buffer_pool;
 /// The largest plaintext of a record (RFC 8446, section 5.1).
 const MAX_RECORD_LEN: usize = 16 << 10;
 
-/// As [`AsyncRead::poll_read`].
 pub(crate) fn poll_read(
     stream: &mut TlsStream<TcpStream>,
     cx: &mut Context<'_>,
@@ -42,8 +41,7 @@ pub(crate) fn poll_read(
 }
 
 /// Reads from the socket once, and decrypts into `plaintext`. Does nothing unless `plaintext` has room for two records
-/// of maximum size. Reads only as much as is sure to fit into `plaintext`, so that a connection needs no buffer of its
-/// own.
+/// of maximum size. Reads only as much as is sure to fit, so that a connection needs no buffer of its own.
 fn read_records<Side>(
     socket: &mut TcpStream,
     session: &mut ConnectionCommon<Side>,

@@ -27,7 +27,7 @@ use crate::stream::Stream;
 
 /// First byte of a TLS connection; a plain frame begins with 0.
 const HANDSHAKE: u8 = 0x16;
-/// Within this time, a port warns about at most one client without TLS, because such clients connect again and again.
+/// Limits how often a port warns about clients without TLS, because they keep reconnecting.
 const PLAIN_CLIENT_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Turns each new TCP connection into a [`Stream`], with or without TLS.
@@ -67,7 +67,7 @@ impl Configs {
         match refusal {
             None => accept.await,
             Some(error) => {
-                // Poll the handshake once (a zero timeout), which sends the TLS alert to the client.
+                // Poll the handshake once, to send the TLS alert to the client.
                 let _ = tokio::time::timeout(Duration::ZERO, accept).await;
                 Err(io::Error::new(io::ErrorKind::InvalidData, error))
             }
@@ -76,7 +76,7 @@ impl Configs {
 }
 
 impl Acceptor {
-    /// Reads the files, so that errors are reported at start. `None`: TLS is disabled.
+    /// Reads the certificate files, so that errors are reported at startup. Returns `None` if TLS is disabled.
     pub fn new(settings: ServerTls) -> Result<Option<Arc<Self>>, TlsError> {
         Self::build(settings, false)
     }

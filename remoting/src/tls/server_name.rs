@@ -2,10 +2,10 @@
 //! list of endpoints as the name.
 //!
 //! rustls 0.23 refuses such a ClientHello, and has no setting to allow it
-//! (<https://github.com/rustls/rustls/issues/2403>). So the server *masks* the SNI extension: its type is changed to
-//! one that rustls ignores. But both sides compute a *transcript hash* of the handshake's messages, and the two hashes
-//! must agree. So the server's hash function is wrapped, and restores the real type before it hashes. Connections with
-//! a valid name, or without one, are unaffected.
+//! (<https://github.com/rustls/rustls/issues/2403>). So the server *masks* the SNI extension: it changes the
+//! extension's type to one that rustls ignores. Both sides must still compute the same transcript hash, so a wrapper
+//! around the server's hash function restores the real type. Connections with a valid name, or without one, are
+//! unaffected.
 
 use std::io;
 use std::sync::{Arc, LazyLock};

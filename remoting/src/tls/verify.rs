@@ -15,7 +15,6 @@ pub(super) struct AnyServer {
     provider: Arc<CryptoProvider>,
 }
 
-/// Accepts any certificate of a client. Also accepts a client without one, unless `required` is set.
 #[derive(Debug)]
 pub(super) struct AnyClient {
     provider: Arc<CryptoProvider>,
@@ -55,7 +54,7 @@ impl ChainOnly {
     }
 }
 
-/// Implements the signature checks of a verifier with its field `provider`.
+/// Implements the signature checks for a verifier that has a field `provider`.
 macro_rules! signatures {
     () => {
         fn verify_tls12_signature(
