@@ -166,7 +166,6 @@ pub fn run() -> ExitCode {
     let options = match Options::try_parse() {
         Ok(options) => options,
         Err(error) => {
-            // If the message cannot be printed, there is nothing else to do.
             let _ = error.print();
             // `--help` and `--version` also arrive as errors, but print to stdout and exit with 0.
             return ExitCode::from(u8::from(error.use_stderr()));
@@ -195,8 +194,8 @@ pub fn run() -> ExitCode {
     }
 }
 
-/// Acts as another program, such as `mqbroker`, if this executable was invoked under that name, as BusyBox does.
-/// Releases ship only `minimq` and links to it, which takes a third of the space of six separate programs.
+/// Acts as another program, such as `mqbroker`, if this executable was invoked under that name. Releases ship only
+/// `minimq` and links to it, which take a third of the space of six separate programs.
 fn run_by_program_name() -> Option<ExitCode> {
     let called = PathBuf::from(std::env::args_os().next()?);
     Some(match called.file_name()?.to_str()? {
@@ -443,7 +442,7 @@ fn ready_message(cluster: &Cluster, console: Option<&Console>, started: Instant)
     )
 }
 
-/// The shell command for mqadmin that the ready message suggests. It is this program's `admin` subcommand, because
+/// The command for mqadmin that the ready message suggests. It is this program's `admin` subcommand, because
 /// `cargo run` does not build `mqadmin`, and a `mqadmin` on the `PATH` may be RocketMQ's.
 fn admin_command() -> String {
     let Ok(executable) = std::env::current_exe() else {

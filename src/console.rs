@@ -4,7 +4,8 @@ use std::net::SocketAddr;
 
 use minimq_mqadmin::Console;
 
-/// Returns `None` if the Cargo feature `console` is off, or, after printing a warning, if the console fails to start.
+/// Returns `None` if the Cargo feature `console` is off. If the console fails to start, prints a warning and returns
+/// `None`.
 pub(crate) fn start_console(
     name_server: &str,
     bind: SocketAddr,

@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use minimq_common::internal::create_private_folder;
 use minimq_common::temporary::TemporaryFolder;
 
-/// A cluster does not start with less free space than this.
 const MIN_FREE_BYTES: u64 = 512 * 1024 * 1024;
 const MARKER_FILE: &str = "minimq-data";
 /// A new file system already has this folder, so it does not count as an unrelated file.

@@ -1,4 +1,4 @@
-//! The errors that starting a cluster, or one of its servers, can return.
+//! The errors of starting a cluster or one of its servers.
 
 use minimq_common::config::ConfigError;
 

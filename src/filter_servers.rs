@@ -1,7 +1,6 @@
 //! Starts filter servers in this process.
 //!
-//! The module `role` has two versions with the same interface: the real one with the Cargo feature `filters`, and
-//! otherwise a stub whose `start` always fails.
+//! Without the Cargo feature `filters`, the module `role` is a stub whose `start` always fails.
 
 pub(crate) use role::{Running, start};
 
@@ -45,7 +44,6 @@ mod role {
 
     use crate::error::{ClusterError, FilterServerError};
 
-    /// An uninhabited stand-in for the server's handle, so that callers compile without the feature.
     pub(crate) enum Running {}
 
     impl Running {

@@ -6,7 +6,6 @@ pub(crate) fn setting(key: &str, value: impl ToString) -> (String, String) {
     (key.to_owned(), value.to_string())
 }
 
-/// Parses the argument of the command-line option `--set KEY=VALUE`.
 pub(crate) fn parse_key_value(pair: &str) -> Result<(&str, &str), String> {
     let (key, value) = pair
         .split_once('=')

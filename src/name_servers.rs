@@ -34,7 +34,7 @@ pub(crate) struct Setup {
     pub(crate) deployment: Option<Deployment>,
 }
 
-/// The addresses at which the name servers reach each other, and the index of this name server's address.
+/// The addresses at which the name servers reach each other, and this name server's index among them.
 pub(crate) struct Group {
     pub(crate) peers: Vec<String>,
     pub(crate) local_index: usize,

@@ -133,7 +133,7 @@ impl Tour {
 
     pub(super) async fn delay(&self) -> StepResult {
         let producer = self.producer("demo-delay-producer").await?;
-        // A first message shows that the consumer is running before the delay is measured.
+        // Wait for a first message, so that the consumer's startup does not count towards the delay.
         let first = producer.send(Message::new("DemoDelay", "first")).await;
         first.map_err(error_text)?;
         let started = Instant::now();

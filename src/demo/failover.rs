@@ -1,5 +1,5 @@
-//! `minimq demo failover`: three brokers elect a master, which is killed while an application sends. All messages that
-//! were acknowledged are there afterwards.
+//! `minimq demo failover`: kills the master of three brokers while an application sends, and checks that no
+//! acknowledged message is lost.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};

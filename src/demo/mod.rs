@@ -1,5 +1,5 @@
-//! `minimq demo`: a tour of the features on a temporary cluster. Each step does something, checks the result, describes
-//! it in one line, and shows in a second line how the user can do the same.
+//! `minimq demo`: a tour of the features on a temporary cluster. Each step checks its result, describes it in one line,
+//! and shows in a second line how the user can do the same.
 
 mod basics;
 mod delivery;
@@ -17,7 +17,6 @@ use crate::cluster::Cluster;
 const TOPIC: &str = "Demo";
 /// The number of messages that the `send` step puts into `TOPIC`.
 const MESSAGES: u32 = 100;
-/// Limit for each wait in a step.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Result of a step: a description, or what is wrong.

@@ -48,8 +48,8 @@ impl<'s> Certificate<'s> {
         )?;
         replace_file(&folder.ca_certificates(), &key.authorities(), Readers::All)?;
         match certificate.issue(&key.active, certificate.issued_at) {
-            // The disk is full, and the node has to run to free space. So start with the previous certificate, and
-            // mark it as old, so that `keep_valid` renews it as soon as possible.
+            // The disk is full, and the node has to run to free space. So start with the previous certificate, and mark
+            // it as old to make `keep_valid` renew it as soon as possible.
             Err(KeyError::Write(error)) if error.lacks_space() && folder.certificate().exists() => {
                 certificate.issued_at = UNIX_EPOCH;
             }

@@ -15,12 +15,12 @@ use minimq_protocol::internal::health::{Impact, Problem, ProblemKind};
 use super::roles::Roles;
 use super::settings::Settings;
 
-/// Limits the query to the name servers. It is short, because the node's readiness is not updated meanwhile.
+/// Short, because the node's readiness is not updated while it queries the name servers.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct CopiesAdjuster<'s> {
     settings: &'s Settings<'s>,
-    /// A client for querying the name servers. It exists only while the node waits to lower the number of copies.
+    /// Exists only while the node waits to lower the number of copies.
     client: Option<Client>,
 }
 
@@ -52,8 +52,8 @@ impl<'s> CopiesAdjuster<'s> {
         Ok(())
     }
 
-    /// Fails unless the name servers confirm that the broker set has no members that `--peers` does not list. A
-    /// member's `brokerId` is its index in `--peers`.
+    /// Fails unless the name servers confirm that `--peers` lists every member of the broker set. A member's `brokerId`
+    /// is its index in `--peers`.
     async fn require_unlisted_members_removed(&mut self) -> Result<(), Problem> {
         let (set, copies) = (&self.settings.topology.set, self.settings.folder.copies());
         let members = tokio::time::timeout(QUERY_TIMEOUT, self.member_ids()).await;

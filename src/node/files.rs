@@ -46,7 +46,7 @@ pub(super) fn replace_file(path: &Path, text: &str, readers: Readers) -> Result<
         file.write_all(text.as_bytes())?;
         file.sync_all()?;
         std::fs::rename(temporary_path, path)?;
-        // Sync the parent folder, to make the rename durable.
+        // Sync the parent folder to make the rename durable.
         File::open(std::path::absolute(path)?.with_file_name("."))?.sync_all()
     };
     let written = write().map_err(|source| WriteError {

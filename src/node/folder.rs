@@ -1,5 +1,5 @@
-//! The data folder of a node. It has the same layout as the folder of a plain `minimq`, so such a folder can become
-//! that of a cluster's first node. `node.properties` records which node owns the folder.
+//! The data folder of a node. A plain `minimq` uses the same layout, so its folder can be taken over by a cluster's
+//! first node. `node.properties` records which node owns the folder.
 
 use std::cell::Cell;
 use std::path::{Path, PathBuf};
@@ -173,8 +173,8 @@ impl NodeFolder {
         if is_new {
             record.write(&folder.path)?;
         }
-        // Once a broker has replicated its set's users, it keeps their revision in `USERS_REVISION_FILE`. If it later
-        // finds that file but no users file, it concludes that its users are lost.
+        // A broker that has replicated its set's users keeps their revision in `USERS_REVISION_FILE`. If it later finds
+        // that file but no users file, it concludes that its users are lost.
         //
         // A new node has no users until the setup adds one, so it gets an empty users file to prevent a false alarm.
         // If the revision file exists already, the users really are lost, and an empty file would hide that.
