@@ -3,7 +3,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-/// The address at which servers that listen on `host` reach each other: loopback if `host` is the wildcard address.
+/// The address at which servers that listen on `host` reach each other.
 pub(crate) fn internal_ip(host: IpAddr) -> IpAddr {
     match host.is_unspecified() {
         true => Ipv4Addr::LOCALHOST.into(),

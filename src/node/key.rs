@@ -139,7 +139,7 @@ fn required(file: &PropertiesFile, name: &str) -> Result<String, String> {
         .ok_or_else(|| format!("it lacks the line `{name}`"))
 }
 
-/// The state of a rotation, with the additional generation that servers accept but do not use.
+/// The state of a rotation, with the generation that servers accept but do not sign with.
 enum Rotation {
     None,
     Next(Generation),
@@ -256,9 +256,9 @@ pub(super) fn admin_file(key: &Path) -> PathBuf {
     key.with_extension("admin.yml")
 }
 
-/// The administrator's password for a new cluster key. It is taken from `admin_file` if that exists, and is random
-/// otherwise. An existing file must not be overwritten, since it may hold the only copy of a running cluster's
-/// password. Reusing that password keeps the file valid for the new cluster too.
+/// The administrator's password for a new cluster key: the one in `admin_file` if that exists, and otherwise a random
+/// one. An existing file is never overwritten, because it may hold the only copy of a running cluster's password.
+/// Reusing its password makes the file valid for the new cluster too.
 fn first_password(admin_file: &Path) -> Result<String, KeyError> {
     if !admin_file.exists() {
         return Ok(random_hex::<16>()?);

@@ -167,8 +167,8 @@ impl Options {
     }
 }
 
-/// If the node computes this broker key itself, returns advice on what to use instead of `--set`. Such a key cannot be
-/// overridden, because the node's other servers or its peers rely on the computed value.
+/// If the node derives this broker key, returns advice on what to use instead of `--set`. A derived key cannot be
+/// overridden, because the node's other servers or its peers rely on its value.
 pub(super) fn remedy_for_derived(key: &str) -> Option<&'static str> {
     Some(match key {
         "namesrvAddr" | "brokerId" | "enableControllerMode" | "haMasterAddress" => {

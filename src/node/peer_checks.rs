@@ -1,8 +1,8 @@
-//! Polls the other nodes' name servers. Prints a message if a node is unreachable, if its clock is off, or if it was
-//! started with another `--peers` list or another cluster key (the file of `--key`).
+//! Polls the other nodes' name servers. Prints a message if a node is unreachable, if its clock is off, or if it has a
+//! different `--peers` list or cluster key.
 //!
-//! Each node's TLS certificate is signed by the certificate authority in its cluster key. A node with another cluster
-//! key is therefore recognized by its invalid certificate.
+//! The CA in a node's cluster key signs that node's certificate, so an invalid certificate reveals a different cluster
+//! key.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -59,8 +59,8 @@ impl<'s> PeerChecker<'s> {
         Ok(Self { settings, client })
     }
 
-    /// Warns if another set uses `--advertise`, and this node's advertised `address` is missing or equals that set's.
-    /// The other set's classic clients would then get no route for any topic with queues at this node's set.
+    /// Warns if another set uses `--advertise`, and this node advertises no `address` or the same one. The other set's
+    /// classic clients would then get no route for any topic that has queues on this node's set.
     pub(super) async fn warn_of_address_conflict(&self, address: Option<&str>) {
         let topology = &self.settings.topology;
         if topology.is_in_first_set() {
@@ -193,8 +193,6 @@ impl<'s> PeerChecker<'s> {
                 "the clock of {name} is more than a day apart from this one, so its certificate is refused: {CLOCKS}"
             ),
             PeerProblem::DifferentPeerList(theirs) => {
-                // The first set's nodes get the list of name servers from `--peers`; nodes of further sets get it from
-                // `--join`.
                 let option = if self.settings.topology.is_in_first_set() {
                     "all nodes the same --peers"
                 } else {

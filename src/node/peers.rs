@@ -14,7 +14,7 @@ use super::options::Options;
 use crate::defaults::broker_name;
 use crate::ports::Ports;
 
-/// The highest port that a peer may have. The node's other ports are derived from it, and are up to 19 higher.
+/// The highest port that a peer may have, because the node's other ports are up to 19 higher.
 pub(super) const MAX_PORT: u16 = u16::MAX - 19;
 const DEFAULT_PORT: u16 = 9876;
 const LOOKUP_INTERVAL: Duration = Duration::from_millis(500);
@@ -147,7 +147,6 @@ pub(super) struct NodeTopology {
     pub(super) slot: usize,
     /// The nodes of `--join`. `None` if this node belongs to the first set.
     first_set_peers: Option<Vec<Peer>>,
-    /// The name of this node's broker set.
     pub(super) set: String,
     pub(super) listen: IpAddr,
     /// The addresses to which `--peers` and `--join` resolved at startup.
@@ -189,8 +188,8 @@ impl NodeTopology {
         };
         let local_ip =
             local_address(options, &addresses[slot]).unwrap_or(Ipv4Addr::LOCALHOST.into());
-        // If the whole cluster is on loopback, listen only there. Otherwise listen on all IPv4 or all IPv6 addresses,
-        // whichever version `outward_ip` has.
+        // If the whole cluster is on loopback, listen only there. Otherwise listen on all addresses of the IP version
+        // of `outward_ip`.
         let are_all_on_loopback = addresses
             .iter()
             .all(|found| found.iter().any(IpAddr::is_loopback));
@@ -332,8 +331,8 @@ fn local_slot(
             "--peers does not name this machine{options_hint}: {}. Add it to the list of all nodes",
             describe(&all)
         )),
-        // Two peers resolve to the same address and port. That is impossible for two nodes, so DNS must be stale: this
-        // machine has taken over the other peer's former address.
+        // Two nodes cannot have the same address and port, so DNS must be stale: this machine has taken over another
+        // peer's former address.
         [a, b]
             if (is_dns_name(a) || is_dns_name(b))
                 && peers[a].port == peers[b].port

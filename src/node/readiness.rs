@@ -107,8 +107,8 @@ impl<'s> ReadinessMonitor<'s> {
         }
         roles.problems.send_replace(problems);
         if !self.has_been_ready {
-            // Report root causes first, so begin with the problems of set membership. `health` then lists the broker's
-            // own problems (such as a full disk), and after them `roles.problems`, which includes those of the setup.
+            // Report root causes first: the problems of set membership, then the broker's own (such as a full disk),
+            // then those of the setup. `health` lists the last two kinds in that order.
             let mut problems = member_problems
                 .problems
                 .into_iter()
@@ -158,8 +158,8 @@ impl<'s> ReadinessMonitor<'s> {
     fn why_no_route(&self, roles: &Roles<'_>, running: &Running) -> Option<String> {
         let (name_server, set) = (roles.name_server.as_ref()?, &self.settings.topology.set);
         let config = running.broker.config.get();
-        // If topics can be auto-created, their template topic needs a route too. Look for that topic in the replicated
-        // topic table, because the master's `autoCreateTopicEnable` may differ from this node's.
+        // If topics can be auto-created, their template topic needs a route too. Ask the replicated topic table instead
+        // of `autoCreateTopicEnable`, because the master's setting may differ from this node's.
         let auto_create_topic =
             Some(AUTO_CREATE_TOPIC).filter(|topic| running.broker.topics.contains(topic));
         (!name_server.routes_to(&config.broker.broker_cluster_name, set, auto_create_topic)).then(|| {
@@ -203,8 +203,8 @@ impl<'s> ReadinessMonitor<'s> {
     }
 }
 
-/// Sends the proxy's clients away while this node is cut off, or while the cluster is *fenced*: closed to clients,
-/// because a cluster at a second site takes over.
+/// Dismisses the proxy's clients while this node is cut off, or while the cluster is fenced (closed to clients, because
+/// a second site is taking over).
 async fn watch_isolation(roles: &Roles<'_>) -> Infallible {
     let mut last_in_touch = Instant::now();
     loop {

@@ -165,8 +165,8 @@ impl<'s> Roles<'s> {
         Ok(())
     }
 
-    /// Sets the broker's `minInSyncReplicas` to the number recorded in the data folder, unless the operator has set
-    /// that key.
+    /// Sets the broker's `minInSyncReplicas` to the data folder's number of copies, unless the operator has set that
+    /// key.
     pub(super) fn apply_min_in_sync_replicas(&self) {
         if let Some(running) = self
             .broker
@@ -244,8 +244,8 @@ impl<'s> Roles<'s> {
         }
     }
 
-    /// Stops all roles. A stopping master first hands its role over to a slave. The name servers must elect that slave,
-    /// so this node's name server stops last. The filter server keeps serving until the handover is done.
+    /// Stops all roles. A master first hands its role over to a slave, which the name servers must elect, so this
+    /// node's name server stops last. The filter server keeps serving until the handover is done.
     pub(super) async fn stop(mut self) -> Result<(), String> {
         self.problems
             .send_replace(not_ready("the node is stopping"));

@@ -146,8 +146,6 @@ impl Settings<'_> {
         derived
     }
 
-    /// Loads the broker's configuration. In rising precedence: the node's defaults, the operator's keys, the derived
-    /// keys.
     pub(super) fn load_broker_config(&self) -> Result<Config<BrokerConfig>, String> {
         if self.key.is_some() && self.options.setting("tls.server.mode") == Some("disabled") {
             return Err("--set tls.server.mode=disabled: nodes with a key reach each other over TLS. Use permissive, or \
@@ -265,7 +263,6 @@ impl Settings<'_> {
     }
 }
 
-/// Returns a reason if an environment variable for this broker key has no effect.
 fn why_variable_is_ignored(key: &str) -> Option<&'static str> {
     match key {
         // The node itself needs these settings for its folder, port checks, certificate and other servers. It reads

@@ -15,12 +15,12 @@ use super::settings::Settings;
 
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// Minimum time between calls of `init_catalog`. A call succeeds even if the broker cannot apply the catalog, as on a
-/// full disk. Without this pause, the call would then be repeated constantly, and fill the audit log.
+/// full disk. Without this pause, the node would repeat the call constantly and fill the audit log.
 const REPEAT_INIT_AFTER: Duration = Duration::from_secs(15);
 
 pub(super) struct Setup<'s> {
     settings: &'s Settings<'s>,
-    /// When `init_catalog` has last succeeded.
+    /// When `init_catalog` last succeeded.
     last_init: Option<Instant>,
     failure: Option<Failure>,
     is_done: bool,
@@ -88,9 +88,8 @@ impl<'s> Setup<'s> {
             self.create_catalog_if_missing(member)
                 .await
                 .map_err(|why| format!("the catalog cannot be created: {why}"))?;
-            // If there is a cluster key, create the administrator with the password in it. Do so only if the catalog
-            // has never had a user. Otherwise a node that restarts with an empty disk could bring that initial password
-            // back.
+            // Create the administrator only if the catalog has never had a user. Otherwise a node that restarts with an
+            // empty disk could bring back the initial password from the cluster key.
             if let Some(key) = settings
                 .key
                 .as_ref()
