@@ -1,5 +1,5 @@
-//! Starts a gRPC proxy in a broker's process, configured from that broker's settings. Without the feature `proxy`, the
-//! second `role` module provides stubs.
+//! Starts a gRPC proxy in a broker's process, with that broker's settings. Without the feature `proxy`, the module
+//! `role` is a stub.
 
 #[cfg(feature = "proxy")]
 pub(crate) use role::host;
@@ -38,7 +38,6 @@ mod role {
         },
     });
 
-    /// The hooks that this program provides to a proxy inside it.
     pub(crate) fn host(local: Option<&LocalBrokers>) -> Host {
         Host {
             release_free_memory: Some(minimq_store::internal::release_free_memory),
@@ -58,9 +57,9 @@ mod role {
     ) -> Result<Config<ProxyConfig>, String> {
         let mut file_values = JsonFile::read(json_file)?.values;
         let broker_config = broker.to_arc();
-        // The JSON file may repeat broker settings. The proxy would refuse to start with `aclEnable` or
-        // `authenticationEnabled` on, because only brokers authenticate clients. So drop each broker setting that
-        // already has the same value at the broker.
+        // The JSON file may repeat broker settings, but the proxy refuses to start with `aclEnable` or
+        // `authenticationEnabled` on, because only brokers authenticate clients. So drop the broker settings for which
+        // the file repeats the broker's value.
         broker_config.show(&mut |key, broker_value| {
             if key.name == "aclEnable" || find_key::<ProxyConfig>(key.name).is_none() {
                 file_values.retain(|(name, value, _)| {
@@ -114,8 +113,6 @@ mod role {
         shared
     }
 
-    /// Starts a proxy on `grpcServerPort`. If that port is in use and `fall_back_to_free_port` is set, takes any free
-    /// port.
     pub(crate) fn start(
         broker: &BrokerConfig,
         local: &LocalBrokers,
@@ -147,7 +144,6 @@ mod role {
 
     pub(crate) const INSIDE_BROKER: Option<StartProxy> = None;
 
-    /// No proxy can run in this build.
     pub(crate) enum Running {}
 
     impl Running {

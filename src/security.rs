@@ -1,5 +1,5 @@
-//! Derives the TLS and access control settings of name servers and filter servers from the broker configuration. When
-//! these servers run in one process with a broker, the operator configures only the broker.
+//! Derives the TLS and access control settings of name servers and filter servers from the broker's configuration. When
+//! they share a process with a broker, the operator configures only the broker.
 //!
 //! There are two kinds of access control: *accounts* in an ACL file (`aclEnable`, as in RocketMQ 4), and *users*
 //! (`authenticationEnabled`, ACL 2.0).
@@ -47,8 +47,9 @@ impl Security {
         security
     }
 
-    /// Enables access control at the name servers if the brokers have it, or fails if that is impossible. Unlike in
-    /// `of`, the brokers may also sign as a user. Name servers with a catalog need this, because they store passwords.
+    /// Enables access control at the name servers if the brokers have it, or fails if that is impossible. Name servers
+    /// with a catalog need it, because they store passwords. Unlike `of`, this also accepts brokers that sign as a
+    /// user.
     ///
     /// Returns the name servers' settings for users, or `None` if users are disabled.
     pub(crate) fn protect_name_servers(
@@ -59,7 +60,7 @@ impl Security {
         if has_users && self.account.is_some() {
             self.name_server_settings = account_settings(first_broker);
         }
-        // The brokers have access control, but no account with which the name servers could be protected.
+        // A warning means that the brokers have access control, but no account that the name servers would accept.
         if self.warning().is_some() {
             return Err(
                 "with access control, the brokers need an account of their own: name a Super user in \
@@ -77,7 +78,6 @@ impl Security {
     }
 }
 
-/// The selected keys that were set explicitly, with their values.
 pub(crate) fn explicit_settings(
     config: &Config<BrokerConfig>,
     is_selected: impl Fn(&str) -> bool,
@@ -102,8 +102,8 @@ pub(crate) fn name_server_user_settings(broker: &BrokerConfig) -> Option<UserSet
     })
 }
 
-/// A filter server's access control settings. It uses the broker's credentials when it pulls messages for consumers, so
-/// it must itself enforce the broker's rules on those consumers.
+/// A filter server's access control settings. The filter server pulls messages for consumers with the broker's
+/// credentials, so it must itself enforce the broker's rules on those consumers.
 pub(crate) fn filter_server_settings(broker: &BrokerConfig) -> Settings {
     let mut settings = account_settings(broker);
     if broker.users.authentication_enabled {
