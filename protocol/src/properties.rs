@@ -1,6 +1,7 @@
 //! The properties of a message (`MessageDecoder` of RocketMQ 4.9.8), and the names of the system's properties.
 //!
-//! They are a text, `name 0x01 value 0x02 name 0x01 value …`, which is read in place without building a map.
+//! Properties are stored as one text, `name 0x01 value 0x02 name 0x01 value …`, which is read in place without building
+//! a map.
 
 use std::borrow::Cow;
 
@@ -94,7 +95,7 @@ pub mod name {
     pub const TIMER_DELAY_SEC: &str = "TIMER_DELAY_SEC";
     /// Requests delivery after this number of ms.
     pub const TIMER_DELAY_MS: &str = "TIMER_DELAY_MS";
-    /// Asks for a delivery at this time, ms since 1970.
+    /// Requests delivery at this time, in ms since 1970.
     pub const TIMER_DELIVER_MS: &str = "TIMER_DELIVER_MS";
     /// When a timed message is due, ms since 1970.
     pub const TIMER_OUT_MS: &str = "TIMER_OUT_MS";
@@ -108,7 +109,7 @@ pub mod name {
     pub const SHARDING_KEY: &str = "__SHARDINGKEY";
     /// The priority of a message: see [`priority_of`](super::priority_of).
     pub const PRIORITY: &str = "_SYS_MSG_PRIORITY_";
-    /// The seal, a checksum of the whole record. [`Properties`](super::Properties) skips it.
+    /// The record's seal. [`Properties`](super::Properties) skips it.
     pub const SEAL: &str = "__CRC32#";
 
     /// Names that user properties cannot have. The list follows Java's, so it omits some of the names above.
@@ -158,7 +159,7 @@ pub fn priority_of(value: &str) -> Option<i32> {
 /// Uses Java's rules. The text between two 0x02 is a pair if it has a non-empty name, a 0x01 and a non-empty value;
 /// otherwise it is ignored. A value may itself contain 0x01. If a name is repeated, the last value counts.
 ///
-/// `__CRC32#` is ignored too: it is the checksum of one stored record, and no part of the message.
+/// `__CRC32#` is ignored too, because it is the checksum of one stored record and not part of the message.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub struct Properties<'a>(&'a [u8]);
 
@@ -264,7 +265,7 @@ pub enum Soundness {
     /// UTF-8 without zero bytes.
     Sound,
     ZeroBytes {
-        /// Position of the first one in the text.
+        /// The position of the first zero byte in the text.
         at: usize,
         /// Nothing but zero bytes follows.
         to_the_end: bool,
@@ -291,7 +292,6 @@ impl<'a> Iterator for Pairs<'a> {
                 return None;
             };
             let (name, after) = split_around(self.rest, at);
-            // Skip an item that has no name separator.
             if self.rest.get(at) == Some(&PAIR_SEPARATOR) {
                 self.rest = after;
                 continue;
@@ -330,7 +330,7 @@ pub fn joined_len(first: &[u8], second: &[u8]) -> usize {
 
 /// Builds a properties text. Like RocketMQ 4.9.1 and later, writes no separator after the last pair.
 ///
-/// To avoid allocations, reuse it for the next message after [`clear`](Self::clear).
+/// To avoid allocations, [`clear`](Self::clear) the buffer and reuse it for the next message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PropertiesBuf {
     text: String,

@@ -12,7 +12,7 @@ pub const FIELD: &str = "refusal";
 #[doc(hidden)]
 pub const FORWARDED: &str = "forwarded";
 
-/// The reason of a refusal, for programs.
+/// The machine-readable reason for a refusal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RefusalKind {
@@ -44,7 +44,7 @@ pub enum RefusalKind {
     ReadingLog,
     /// A proxy's client has given a wrong account or signature. A lack of permission is not of this kind.
     Unauthenticated,
-    /// The site is closed, because a second site takes over. Connect to that site instead.
+    /// A second site is taking over, so this site is closed. Connect to the second site instead.
     Fenced,
 }
 

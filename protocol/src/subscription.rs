@@ -82,8 +82,8 @@ impl TagExpression {
 
 /// Removes duplicates, and keeps the order.
 fn distinct<T: Clone + Eq + Hash>(items: impl Iterator<Item = T>) -> Vec<T> {
-    // The first items are searched linearly, and only the rest go into a hash set. Most expressions are short, and so
-    // allocate no set.
+    // The first items are searched linearly, and only the rest go into a hash set, so a short expression allocates no
+    // set.
     const MAX_LINEAR_SEARCH: usize = 16;
     let mut unique = Vec::new();
     let mut overflow = HashSet::new();

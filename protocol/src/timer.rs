@@ -25,7 +25,7 @@ pub const MARKS: [&str; 4] = [
     name::TIMER_ROLL_TIMES,
 ];
 
-/// Whether a property has to do with timers.
+/// Whether the property is one of `WISHES` or `MARKS`.
 #[must_use]
 pub fn is_timer_property(name: &str) -> bool {
     WISHES.contains(&name) || MARKS.contains(&name)
@@ -82,7 +82,7 @@ pub fn added<'p>(properties: Properties<'p>, name: &str) -> Option<&'p str> {
     std::str::from_utf8(value).ok()
 }
 
-/// When a message that a broker has stored with these properties is due, ms since 1970.
+/// The due time of a stored timed message, in ms since 1970.
 #[must_use]
 pub fn stored_due_ms(properties: Properties<'_>) -> Option<i64> {
     added(properties, name::TIMER_OUT_MS)?.parse().ok()

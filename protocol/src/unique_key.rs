@@ -66,8 +66,8 @@ impl UniqueKeyGenerator {
 
     /// As [`next`](Self::next), but writes into a buffer without allocating.
     pub fn write<'a>(&self, now: i64, buffer: &'a mut [u8; MAX_ID_LEN]) -> &'a str {
-        // The difference is negative only if the clock was set back to before the cached month. A small step counts as
-        // 0; after a larger one, the value wraps when it is cut to 32 bits.
+        // The difference is negative only if the clock was set back to before the cached month. After a large step
+        // back, the value wraps when it is cut to 32 bits.
         let since_month_start = match now.saturating_sub(self.month_start(now)) {
             since @ 0.. => since,
             since if since > -MAX_BACKWARD_STEP_MS => 0,
@@ -134,8 +134,7 @@ pub struct UniqueKey {
 }
 
 impl UniqueKey {
-    /// Reads a key. Returns `None` if the text has another format. It may still be a valid key, since other clients use
-    /// other formats.
+    /// Parses a key. Returns `None` if the text has another format, as the valid keys of some other clients do.
     #[must_use]
     pub fn parse(key: &str) -> Option<Self> {
         let mut bytes = [0; MAX_ID_LEN / 2];

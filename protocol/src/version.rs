@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 
-/// The version in commands of this program: V4_9_8, the release it is compatible with.
+/// The version that this program sends in its commands.
 pub const CURRENT: i32 = V4_9_8;
 
 /// From this version on, consumers handle a broker's requests to reset their offsets (code 220) and to report them

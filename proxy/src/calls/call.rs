@@ -77,7 +77,7 @@ impl Call {
         })
     }
 
-    /// The call of an HTTP request. It has no slot, because its session does not depend on a connection.
+    /// An HTTP call has no slot, because its session does not depend on a connection.
     pub(crate) fn for_http(
         connection: &ConnectionContext,
         session: Arc<Session>,
@@ -186,9 +186,8 @@ impl Call {
         }
     }
 
-    /// Records what a broker's answer shows about the client and the broker. A success proves the client's credentials,
-    /// and admits the client if the request needed a permission. An `UNAUTHORIZED` refusal lets the proxy evict a
-    /// connection that has no admitted client.
+    /// Records what a broker's answer shows about the client and the broker. A success proves the client's credentials.
+    /// An `UNAUTHORIZED` refusal lets the proxy evict a connection that has no admitted client.
     ///
     /// A transient failure marks the broker as suspect, unless a stale route explains the failure.
     fn record_result(&self, address: &Arc<str>, needs_permission: bool, result: &Result<Command>) {

@@ -11,8 +11,8 @@ use crate::wire::{
     QueryRouteRequest, QueryRouteResponse, Resource, message_type,
 };
 
-/// The most queues of one broker that a route lists. Omitting the rest is harmless, because the proxy, not the client,
-/// chooses the queue for each call.
+/// The maximum number of queues that a route lists for one broker. Omitting the rest is harmless, because the proxy,
+/// not the client, chooses the queue for each call.
 const MAX_LISTED_QUEUES: i32 = 1024;
 const MAX_ADDRESSES: usize = 64;
 const MAX_NAME_BYTES: usize = 255;
@@ -71,7 +71,7 @@ fn build_message_queue(
 /// rejects any call of its application that the response does not allow.
 async fn refresh_route(call: &Call, topic: &str) {
     if let Some(cached) = call.context.routes.cached(topic) {
-        // This fetches the route into the cache. Whether it has changed does not matter here.
+        // Called only to update the cache.
         call.changed_route(topic, &cached).await;
     }
 }

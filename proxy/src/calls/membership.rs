@@ -83,8 +83,7 @@ impl Call {
         self.with_timeout(self.time_left().min(self.context.timings.short_timeout))
     }
 
-    /// Sends a describe request to these masters in turn, healthy ones first, until one answers. The answering broker
-    /// also checks the client's rights.
+    /// Sends a describe request to `masters` in turn, healthy ones first, until one answers.
     pub(crate) async fn describe_at(
         &self,
         mut masters: Vec<Arc<str>>,
@@ -139,9 +138,9 @@ impl Call {
         }
     }
 
-    /// Sends a heartbeat or a pop request. The first attempt forbids the broker to create the group with default
-    /// settings. If the broker lacks the group, a describe request makes it copy the group's settings from the other
-    /// brokers, and `request` is sent again.
+    /// Sends a heartbeat or a pop without letting the broker create `group` with default settings. If the broker lacks
+    /// the group, a describe request makes it copy the group's settings from the other brokers, and `request` is sent
+    /// again.
     pub(crate) async fn call_with_group(
         &self,
         address: &Arc<str>,
@@ -192,8 +191,8 @@ impl Call {
         }
     }
 
-    /// Creates a topic in one cluster, at every broker that allows automatic creation. Adding brokers later would
-    /// change which queue a FIFO message group maps to, and so break its order.
+    /// Creates a topic at all brokers of one cluster that allow automatic creation. They must all get it at once,
+    /// because adding brokers later would change the queue of a FIFO message group, and so break its order.
     async fn create_topic(&self, topic: &str) -> Result<Arc<Route>> {
         let mut query = DescribeForSdkRequest {
             topic: Some(topic),
@@ -405,9 +404,8 @@ impl Call {
             .collect()
     }
 
-    /// Sends `request` to all `masters`. Fails if all of them refuse, or if any refuses it as unauthorized. With a
-    /// `group`, the request goes through `call_with_group`, so that it does not create that group with default
-    /// settings.
+    /// Sends `request` to all `masters`. Fails if all of them refuse, or if any refuses it as unauthorized. If `group`
+    /// is given, the request does not create that group with default settings.
     async fn call_all(
         &self,
         masters: impl Iterator<Item = &Arc<str>>,
