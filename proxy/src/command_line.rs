@@ -64,8 +64,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     })
 }
 
-/// Runs the program. `host` has the embedding program's hooks. In local mode, calls `run_broker` with the arguments for
-/// `mqbroker`.
+/// Runs the program. In local mode, calls `run_broker` with the arguments for `mqbroker`.
 pub fn run_with_broker(
     arguments: impl IntoIterator<Item = OsString>,
     host: &Host,

@@ -35,8 +35,8 @@ impl Call {
     ) -> std::result::Result<Cow<'r, str>, String> {
         let bare_name = requested_name(resource);
         validate(bare_name)?;
-        // Prefer the resource's namespace, and fall back to the one in the call's gRPC header. Both are needed:
-        // RocketMQ's Rust SDK sends no such header, and its Node.js SDK leaves the namespace out of most resources.
+        // Both sources of the namespace are needed: RocketMQ's Rust SDK sends no gRPC header for it, and the Node.js
+        // SDK leaves it out of most resources.
         let namespace = match resource {
             Some(resource) if !resource.namespace.is_empty() => &resource.namespace,
             _ => &self.namespace,
@@ -48,8 +48,7 @@ impl Call {
             self.warn_of_ignored_namespace(namespace);
             return Ok(bare_name.into());
         }
-        // A namespace follows the rules for group names, but must not contain `%`. That would be ambiguous: name `C` in
-        // `A%B` would equal name `B%C` in `A`.
+        // A `%` in a namespace would be ambiguous: name `C` in `A%B` would equal name `B%C` in `A`.
         if namespace.contains(name::NAMESPACE_SEPARATOR) || name::check_group(namespace).is_err() {
             return Err("a namespace has only the characters |a-zA-Z0-9_- \
                         and counts to the length of each name"

@@ -34,7 +34,6 @@ impl Call {
             let topic_masters = self.masters().await;
             masters.retain(|address| !topic_masters.contains(address));
         }
-        // A background request must not keep the slot alive.
         let call = self.without_slot().with_timeout(short_timeout);
         join_all(
             masters
@@ -47,8 +46,8 @@ impl Call {
     /// Tells the masters that do not get a push consumer's regular heartbeat that the consumer is alive.
     pub(crate) async fn broadcast_heartbeat(&self, heartbeat: &HeartbeatRequest) {
         let member = &self.session.member;
-        // If the client's `Telemetry` stream is at this proxy, this proxy knows all its topics from its settings, so
-        // the regular heartbeat is enough.
+        // A proxy that has the client's `Telemetry` stream knows all the client's topics from its settings, so the
+        // regular heartbeat is enough.
         let knows_all_topics = member.activity.lock().stream.is_some();
         if knows_all_topics
             || heartbeat.client_type == client_type::SIMPLE_CONSUMER
@@ -78,7 +77,6 @@ impl Call {
         }
     }
 
-    /// Repeats `announce_stream` periodically. The stream's task polls this until the stream ends.
     pub(crate) async fn keep_announcing_stream(&self) -> Infallible {
         loop {
             sleep(self.context.timings.ping).await;

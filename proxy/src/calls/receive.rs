@@ -53,11 +53,11 @@ const PART_BYTES: usize = 64 << 10;
 /// Roughly how much longer a gRPC message is than its stored record.
 const MESSAGE_OVERHEAD_BYTES: usize = 128;
 const HANDLE_CAPACITY: usize = 96;
-/// No further message is added to a response of this size. A response can grow so large only when its bodies are
+/// A response that has reached this size takes no more messages. It can grow so large only when its bodies are
 /// decompressed.
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
-/// A heartbeat lists all of a client's subscriptions. So if a client has more than this many, a new one is not reported
-/// at once, but with the next regular heartbeat.
+/// If a client has more subscriptions than this, a new one is reported only with the next regular heartbeat, because
+/// each heartbeat lists them all.
 const MAX_SUBSCRIPTIONS_FOR_EAGER_HEARTBEAT: usize = 64;
 
 struct ReceiveRequest {
@@ -97,7 +97,6 @@ pub(crate) async fn receive(
     if batch.encoded.is_empty() {
         return Err(no_message());
     }
-    // The stream owns the batch, which counts as delivered only when the last part has been taken.
     let frames = std::iter::from_fn(move || {
         let part = parts.next();
         if part.is_none() {
@@ -138,7 +137,6 @@ pub(crate) async fn next_batch(
     let receive = Arc::new(validate_request(call, &request, topic, options, charge)?);
     let call = &receive.call;
     let filter = filter_of(&request.filter_expression);
-    // Report a new or changed subscription to the brokers at once.
     if call
         .ensure_subscribed(&receive.group, &receive.topic, filter, receive.auto_renew)
         .await?
@@ -251,7 +249,6 @@ async fn wait_for_messages(
 ) -> Result<Option<ReceivedBatch>> {
     let call = &receive.call;
     let topic = &*receive.topic;
-    // This counter changes when the client announces its shutdown, which ends the wait.
     let terminations = || call.session.member.activity.lock().terminations;
     let mut route = call.route(topic).await?;
     let initial_terminations = terminations();
@@ -294,9 +291,8 @@ async fn wait_for_messages(
                 Err(failed) => refusal = Some(failed),
             }
         }
-        // No broker had messages. Refetch the route if it may be stale. There are three signs of that: the request
-        // names an unknown broker (perhaps from another proxy's newer route), a refusal suggests it, or no broker is
-        // readable.
+        // No broker had messages. Refetch the route if it may be stale: the request names an unknown broker (perhaps
+        // from another proxy's newer route), a refusal suggests a stale route, or no broker is readable.
         let is_requested_unknown = is_first_round
             && !requested_broker.is_empty()
             && route.broker(requested_broker).is_none();
@@ -310,8 +306,8 @@ async fn wait_for_messages(
             route = changed;
             continue;
         }
-        // Poll again while there is time. If no broker answered, `backoff_and_refresh_route` backs off first, or fails
-        // if the refusal is permanent.
+        // If no broker answered, `backoff_and_refresh_route` waits before the next round, or fails if the refusal is
+        // permanent.
         route = match (has_empty_answer, Instant::now() < until) {
             (true, true) => call.route(topic).await?,
             // Time is up. If one broker was empty and another refused permanently, report the refusal rather than "no
@@ -407,8 +403,8 @@ async fn pop(
     }
 }
 
-/// Sends the pop request and applies the tag filter. The request may outlive the client's call, so that messages in a
-/// late answer can be released.
+/// Sends the pop and applies the tag filter. The pop may outlive the client's call, so that messages in a late answer
+/// can be released.
 async fn fetch_batch(
     receive: Arc<ReceiveRequest>,
     broker: String,
@@ -576,8 +572,8 @@ impl ReceivedBatch {
             if is_full {
                 self.release(position_of(&record));
             } else if let Some(message) = self.convert_or_dead_letter(&record, &mut host_text) {
-                // This SDK can take messages over gRPC's default limit, but its channel may still have that limit. Such
-                // a message would then fail the whole response, so it is sent alone.
+                // The client's SDK supports messages over gRPC's default limit, but its channel may still be configured
+                // with that limit. Such a message would then fail the whole response, so it is sent alone.
                 let is_oversized = message.encoded_len() > DEFAULT_GRPC_MESSAGE_LIMIT;
                 if is_oversized && !self.encoded.is_empty() {
                     self.release(position_of(&record));
@@ -590,8 +586,8 @@ impl ReceivedBatch {
             }
             if part.len() >= PART_BYTES {
                 len += part.len();
-                // Split large parts. HTTP/2 takes a whole part into its buffer, whatever its size, so the batch could
-                // count as delivered although the client has stopped reading.
+                // Split large parts, because HTTP/2 buffers a whole part of any size. Otherwise the batch could count
+                // as delivered although the client has stopped reading.
                 let whole = call
                     .responses
                     .charge_until_dropped(std::mem::take(&mut part));

@@ -180,8 +180,8 @@ fn check_message_type(topic: &str, only_type: Option<i32>, sent_type: i32) -> Re
     Ok(())
 }
 
-/// With deduplication, the offsets need not be consecutive. The broker then lists where each message is stored, and a
-/// duplicate gets the offset and id of its original.
+/// Corrects the entries from the broker's `list` of where each message is stored. With deduplication the offsets need
+/// not be consecutive, because a duplicate gets the offset and id of its original.
 fn apply_placements(entries: &mut [Stored], list: &str) {
     let placements = list.split(',').map_while(Placement::parse);
     for (entry, placement) in entries.iter_mut().zip(placements) {
@@ -223,8 +223,8 @@ fn dedup_id_of(messages: &[ValidatedMessage]) -> Option<&str> {
         .find_map(|message| message.properties.properties().get(DEDUP_ID))
 }
 
-/// Validates the messages that `decode` returns, with the cached body size limit. If a body is too large, fetches the
-/// brokers' current limit. If that limit has grown, decodes and validates again.
+/// Validates the messages that `decode` returns against the cached body size limit. If a body is too large and the
+/// brokers have since raised their limit, decodes and validates again.
 pub(crate) async fn validate_with_current_limit<M>(
     call: &Call,
     decode: impl Fn() -> Result<M>,
@@ -334,9 +334,8 @@ fn validate(
 /// 3. Other messages go round-robin. After `Retry::Elsewhere` (the broker has refused and stored nothing), another
 ///    broker is tried at once.
 ///
-/// After `Retry::OutcomeUnknown` the messages may have been stored. They are still sent again, except for a
-/// transactional message to a topic without deduplication. `may_be_stored` is set after any attempt with an unknown
-/// outcome, and later attempts do not reset it.
+/// After `Retry::OutcomeUnknown` the messages may have been stored, so `may_be_stored` is set and stays set. They are
+/// sent again anyway, except for a transactional message to a topic without deduplication.
 async fn send_with_retries(
     call: &Call,
     topic: &str,
@@ -354,8 +353,7 @@ async fn send_with_retries(
         if route.brokers.is_empty() {
             (route, _) = Box::pin(call.describe(topic, None)).await?;
         }
-        // Choose a queue and send. The outer error means that nothing was sent, and the inner result is that of the
-        // broker call.
+        // The outer error means that nothing was sent. The inner result is that of the broker call.
         let attempt =
             async {
                 let (broker, queue_id) = match &first.message_group {
@@ -436,8 +434,8 @@ fn select_queue<'r>(
     })
 }
 
-/// The fixed queue of a FIFO message group. It does not change while its broker is down, because that would break the
-/// order.
+/// The fixed queue of a FIFO message group. The group keeps that queue even while its broker is down, because moving
+/// would break the order.
 fn queue_of_message_group<'r>(route: &'r Route, group: &str) -> Option<(&'r Broker, i32)> {
     select_queue(route.brokers.iter(), |count| {
         jump_hash(java_string_hash(group), count)

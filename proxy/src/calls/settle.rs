@@ -178,8 +178,8 @@ impl<'a> Receipt<'a> {
     }
 }
 
-/// Converts `result` to a status. The Rust SDK's push consumer gets OK for an invalid handle. That SDK retries even
-/// `INVALID_RECEIPT_HANDLE`, and the retries would block its later calls.
+/// The Rust SDK's push consumer gets OK for an invalid handle, because it retries even `INVALID_RECEIPT_HANDLE`, and
+/// the retries would block its later calls.
 fn status_of(call: &Call, handle: &str, result: Result<()>) -> Option<Status> {
     let hides_invalid_handle =
         call.session.member.language == Language::Rust && handle.ends_with(PUSH_HANDLE_SUFFIX);

@@ -74,8 +74,8 @@ pub(crate) fn open(
     headers: &Headers,
     commands: RequestReader,
 ) -> Result<Frames> {
-    // Create a `Call` only to validate the headers, and drop it at once. A `Call` holds a slot, which the client must
-    // not keep before its first settings let a broker check its account.
+    // Create a `Call` only to validate the headers. Drop it at once, because it holds a slot, and no broker checks the
+    // client's account until the first settings arrive.
     drop(Call::new(connection, headers)?);
     let connection = connection.clone();
     let headers = headers.clone();
@@ -222,7 +222,7 @@ async fn answer_commands(
                 }
             }
         };
-        // The settings are accepted. Admit the client, and make this stream the target for transaction checks.
+        // Admit the client, and make this stream the target for transaction checks.
         call.context
             .refused_starts
             .forget(&call.session.member.identity);
@@ -308,7 +308,7 @@ fn ignore_missing_topic<T>(result: Result<T>) -> Result<Option<T>> {
     }
 }
 
-/// Has a broker of `topic`, or else any broker, authenticate the client and describe `consumer_group`, if one is given.
+/// Asks a broker of `topic`, or else any broker, to authenticate the client and to describe `consumer_group`, if given.
 /// `ensure_publishing` and `ensure_subscribed` are not enough to authenticate, because they contact no broker if the
 /// client has already registered the topic.
 async fn authenticate_and_describe(
@@ -349,7 +349,6 @@ async fn answer_producer(call: &Call, publishing: &mut Publishing) -> Result<Ret
     }
     publishing.max_body_size = call.context.body_limit.get() as i32;
     publishing.validate_message_type = true;
-    // Three attempts, with delays from 10 ms up to 1 s.
     Ok(exponential_retry_policy(3, 10, 1000))
 }
 
