@@ -19,8 +19,7 @@ impl Dismissal {
     }
 
     /// Returns when a connection should end, which is normally as soon as a dismissal begins. A client that connects
-    /// during a dismissal may have no other machine to go to. Its connection therefore stays open for `grace`, so that
-    /// the client can learn what is wrong.
+    /// during a dismissal may have no other machine to go to, so it gets `grace` to learn what is wrong.
     pub(crate) async fn until_due(&self, grace: Duration) {
         if self.is_on() {
             tokio::time::sleep(grace).await;

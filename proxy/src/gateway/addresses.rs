@@ -116,13 +116,14 @@ impl Addresses<'_> {
         }
     }
 
-    /// For the health check: why the gateway cannot rewrite routes, although it or its set has an advertised address.
+    /// For the health check: why the gateway cannot rewrite routes.
     pub(super) fn problem(&self) -> Option<String> {
         let served = match self.served_set() {
             Ok((_, served)) => served,
             Err(refusal) => return self.config.advertised.as_ref().map(|_| refusal.remark),
         };
-        // Without an advertised address, the set is not meant for remoting clients, so there is nothing to report.
+        // If neither the gateway nor its set has an advertised address, the set is not meant for classic clients, so
+        // there is nothing to report.
         self.config
             .advertised
             .as_ref()

@@ -47,8 +47,8 @@ pub(super) struct ClientDialer {
 }
 
 impl ClientDialer {
-    /// Connects and introduces the client. Fails if the server refuses the introduction: that server would see only the
-    /// gateway's address, and would grant the client the rights of the gateway's address.
+    /// Connects and introduces the client. Fails if the server refuses the introduction, because that server would
+    /// grant the client the rights of the gateway's address.
     pub(super) async fn dial(&self, address: &str) -> Result<ServerConnection, Refusal> {
         let mut connection = ServerConnection {
             address: address.to_owned(),
@@ -116,8 +116,8 @@ impl ClientDialer {
             .map_err(|elapsed| unreachable_error(address, elapsed))?
     }
 
-    /// Dials the server that currently fills the role `target`, such as the master. Retries until `failover_wait` has
-    /// passed, in case a master is being elected.
+    /// Dials the server that currently has the role `target`. Retries until `failover_wait` has passed, in case a
+    /// master is being elected.
     pub(super) async fn dial_target(self, target: Target) -> Result<ServerConnection, Refusal> {
         let gateway = &self.gateway;
         let mut last_failure =

@@ -60,8 +60,7 @@ enum Start {
     Refused,
 }
 
-/// How the relay treats its client. At a shutdown or a dismissal, the relay moves through these modes, in order, until
-/// the connection is quiet.
+/// At a shutdown or a dismissal, the relay moves through these modes, in order, until the connection is quiet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RelayMode {
     Open,
@@ -176,9 +175,9 @@ impl Relay {
                     tick.set(sleep(timings.short_timeout));
                 }
                 () = &mut dismissal, if !self.administers => {
-                    // `select!` tests this branch's `if` only once, before it waits. The first branch may have relayed
-                    // an administrator's request since then, so test `administers` again. In later rounds of the loop,
-                    // the `if` keeps the finished `dismissal` from being polled again.
+                    // `select!` evaluates this branch's `if` only before it waits, and the first branch may have
+                    // relayed an administrator's request since then. In later iterations, that `if` keeps the finished
+                    // `dismissal` from being polled again.
                     if !self.administers {
                         break self.drain().await;
                     }
@@ -189,7 +188,7 @@ impl Relay {
         let _ = timeout(timings.failover_wait, self.flush()).await;
     }
 
-    /// Starts to close each upstream connection whose server has been replaced, as after a failover.
+    /// Retires each upstream whose server has been replaced, as after a failover.
     fn follow_topology(&mut self) {
         let gateway = &self.dialer.gateway;
         if let Ok(topology) = gateway.topology.cached() {

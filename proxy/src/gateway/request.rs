@@ -89,15 +89,14 @@ impl Request {
         Trait::LongPoll.applies_to(self.code)
     }
 
-    /// Whether the gateway may answer this request with an error. A one-way request has no answer. A refused offset
-    /// query is left unanswered, because RocketMQ's consumer reads any error as "no offset stored", and skips to the
-    /// end of the queue.
+    /// Whether the gateway may answer this request with an error. A refused offset query is left unanswered, because
+    /// RocketMQ's consumer reads any error as "no offset stored", and skips to the end of the queue.
     pub(super) fn should_send_refusal(self) -> bool {
         !self.id.oneway && self.code != request::QUERY_CONSUMER_OFFSET
     }
 }
 
-/// Where a request goes, unless the client has selected one server for all its requests with `SELECT_SERVER`.
+/// Where a request goes, unless the client has selected a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Destination {
     Master,

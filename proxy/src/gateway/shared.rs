@@ -127,8 +127,7 @@ impl Gateway {
         }
     }
 
-    /// For the health check: why the gateway cannot replace the brokers' addresses in routes with those of their
-    /// gateways. `None` if nothing is wrong.
+    /// For the health check: why the gateway cannot rewrite routes. `None` if nothing is wrong.
     pub(crate) fn problem(&self) -> Option<String> {
         let topology = self.topology.cached().ok()?;
         self.addresses(&topology).problem()

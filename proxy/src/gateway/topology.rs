@@ -1,4 +1,4 @@
-//! Polls the name servers for the cluster's topology: its servers, and which brokers are masters.
+//! Polls the name servers for the topology.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

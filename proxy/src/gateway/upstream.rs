@@ -1,10 +1,10 @@
 //! The connection to one broker or filter server on behalf of one client. It connects on demand, and queues requests
 //! meanwhile. It tracks the requests in flight, so that they can be answered with an error if the connection ends.
 //!
-//! It has no task of its own: the loop that relays the client's frames adds requests with `push`, and does the I/O by
-//! calling `poll`. The `Target` may be a role, such as "the master", so successive connections can lead to different
-//! servers. A working connection is *retired* (drained and closed) when the target moves. It is also retired when the
-//! gateway shuts down, to end its long polls.
+//! An upstream has no task of its own: the relay's loop adds requests with `push`, and does the I/O by calling `poll`.
+//! The `Target` may be a role, such as "the master", so successive connections can lead to different servers. A working
+//! connection is *retired* (drained and closed) when the target moves. It is also retired when the gateway shuts down,
+//! to end its long polls.
 
 use std::collections::HashMap;
 use std::pin::Pin;
@@ -30,9 +30,9 @@ enum State {
     Disconnected,
     Connecting(BoxFuture<'static, Result<ServerConnection, Refusal>>),
     Connected(ServerConnection),
-    /// The connection is being drained. It takes no more requests, and closes once only long polls are in flight, or
-    /// when the timer expires. New requests wait until then for the next connection, so that no send overtakes an
-    /// earlier one.
+    /// The connection takes no more requests, and closes once only long polls are in flight, or when the timer expires.
+    /// New requests wait for the next connection, which opens only after that, so that no send overtakes an earlier
+    /// one.
     Retiring(ServerConnection, Pin<Box<Sleep>>),
 }
 
@@ -66,7 +66,6 @@ impl Upstream {
         }
     }
 
-    /// Takes over the connection to the server that the client has selected with `SELECT_SERVER`.
     pub(super) fn select(&mut self, connection: ServerConnection) {
         self.target = Target::Selected(connection.address.clone());
         self.state = State::Connected(connection);
@@ -122,8 +121,8 @@ impl Upstream {
         self.in_flight.is_empty() && self.has_written_all()
     }
 
-    /// Retires the connection if the target (such as "the master") now has another address. While the target has no
-    /// known address, the connection is kept, since it may still work.
+    /// Retires the connection if the target now has another address. While the target has no known address, the
+    /// connection is kept, since it may still work.
     pub(super) fn follow_topology(&mut self, addresses: &Addresses<'_>) {
         if let State::Connected(connection) = &self.state
             && addresses
@@ -153,10 +152,10 @@ impl Upstream {
         };
     }
 
-    /// Connects if requests are queued, writes to the server, and appends the server's frames to `to_client`. Returns
-    /// `Ready` only when a connection has ended. The caller must then call `refuse_in_flight`, after which this
-    /// upstream can connect again. If the client has selected the server, and that server is lost, the caller resets
-    /// the client's connection instead.
+    /// Connects if requests are queued, writes to the server, and appends the server's frames to `to_client`.
+    ///
+    /// Returns `Ready` only when a connection has ended. The caller must then call `refuse_in_flight`, after which this
+    /// upstream can connect again. If a selected server is lost, the caller resets the client's connection instead.
     pub(super) fn poll(
         &mut self,
         cx: &mut Context<'_>,

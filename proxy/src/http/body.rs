@@ -32,8 +32,7 @@ pub(super) async fn read(
         );
         Error::new(ErrorName::TooLarge, message)
     };
-    // Refuse before the first read. At that read, hyper would tell a client that has sent `Expect: 100-continue` to
-    // send the body.
+    // Refuse before the first read, which would make hyper answer `Expect: 100-continue` and so invite the body.
     if announced_len(&body) > max_len {
         return Err(too_large());
     }

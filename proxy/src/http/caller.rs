@@ -2,7 +2,7 @@
 //!
 //! Many HTTP clients connect anew for each request. So all requests of one account, address and group share a session,
 //! and with it the connections to the brokers. Sharing a session grants no rights, because each request to a broker is
-//! signed with the credentials of the HTTP request that has caused it.
+//! signed with the credentials of its own HTTP request.
 
 use std::net::SocketAddr;
 

@@ -11,9 +11,9 @@ use crate::http::error::{Error, Result};
 /// A message has at most 128 properties. This limit leaves room for all of them, and for as many message keys.
 const MAX_PARAMETERS: usize = 256;
 
-/// Decodes the escapes in a part of a URL. Unlike a browser, it refuses a `%` that starts no escape. This matters for
-/// dead-letter topics, whose names contain `%`. If unescaped names were accepted, most would work, but `%DLQ%dead`
-/// would be misread, because `%de` is an escape.
+/// Decodes the escapes in a part of a URL, and refuses a `%` that starts no escape. This forces callers to escape the
+/// `%` in the names of dead-letter topics. Otherwise most unescaped names would work, but `%DLQ%dead` would be misread,
+/// because `%de` is an escape.
 pub(super) fn unescape(text: &str) -> Result<String> {
     let is_escape = |rest: &str| {
         let digits = rest.as_bytes().get(..2);
@@ -73,7 +73,7 @@ impl Query {
         Ok(values.pop())
     }
 
-    /// A parameter that `parse` converts. `expected` describes its values.
+    /// `expected` describes the valid values, for the error message.
     pub(super) fn parsed<T>(
         &mut self,
         name: &'static str,
