@@ -31,7 +31,7 @@ impl JsonFile {
     /// Reads the file. Returns an empty configuration if `path` is `None`.
     ///
     /// # Errors
-    /// The file cannot be read, or is no JSON object.
+    /// The file cannot be read or is not a JSON object, or `proxyMode` is invalid.
     pub fn read(path: Option<&Path>) -> Result<Self, String> {
         let mut file = Self::default();
         let Some(path) = path else {

@@ -1,4 +1,4 @@
-//! The proxy's fixed timeouts and intervals. No configuration key sets them.
+//! The proxy's fixed timeouts and intervals.
 
 use std::time::Duration;
 
@@ -60,7 +60,7 @@ pub struct Timings {
     pub idle: Duration,
     /// A session is kept for this long after its connection ends. The SDKs send a heartbeat at least every 30 s.
     pub linger: Duration,
-    /// A silent connection gets a ping after this time, and has as long again to answer.
+    /// A silent connection gets a ping after this time, and must answer within the same time.
     pub ping: Duration,
     /// How long calls in flight may take to finish when the proxy closes a connection that is idle or beyond the
     /// connection limit. The SDKs' call timeout is 3 s.
@@ -70,7 +70,7 @@ pub struct Timings {
     pub response_read_timeout: Duration,
     /// Free memory is given back to the system when the load has been low for this long.
     pub memory_release: Duration,
-    /// The least time between two equal warnings about connections.
+    /// The minimum time between two identical warnings about connections.
     pub warning_interval: Duration,
     /// The duration of the long poll by which the proxy learns that a client's rights were revoked.
     pub rights_watch: Duration,
@@ -91,8 +91,8 @@ pub struct Timings {
     /// The gateway queues requests for this long while it reaches no master. RocketMQ's producers time out a send after
     /// 3 s.
     pub failover_wait: Duration,
-    /// A remoting client that sends nothing for this long after it got its last answer probably has no request in
-    /// flight, so its connection can be closed safely.
+    /// A classic client that sends nothing for this long after its last answer probably has no request in flight, so
+    /// its connection can be closed safely.
     pub quiet_period: Duration,
     /// At shutdown, the gateway waits this long for a client to be silent for `quiet_period`. Then it holds back the
     /// answers, so that the client stops sending, and waits as long again. Finally it stops reading requests.
@@ -100,7 +100,7 @@ pub struct Timings {
 }
 
 impl Timings {
-    /// The usual timings, each multiplied by `factor`.
+    /// The default timings, each multiplied by `factor`.
     pub fn scaled(factor: f64) -> Self {
         let millis = |millis| Duration::from_millis(millis).mul_f64(factor);
         let seconds = |seconds| Duration::from_secs(seconds).mul_f64(factor);

@@ -33,12 +33,12 @@ const IDEMPOTENCY_KEY: &str = "idempotency-key";
 const TRACE_PARENT: &str = "traceparent";
 /// The prefix of CloudEvents' headers.
 const CLOUD_EVENTS: &str = "ce-";
-/// An earlier due time would lie in 1970. The sender has probably given seconds, so the value is refused.
+/// An earlier due time is refused: it lies in 1970, so the sender has probably given seconds instead of milliseconds.
 const EARLIEST_DUE_MS: i64 = 10_000_000_000;
 const BATCH_EXAMPLE: &str = r#"{"messages":[{"body":"hello"}]}"#;
 
-/// Generates the ids of messages sent over HTTP. An id includes an IP address, but every proxy uses the loopback
-/// address here. A random number in the id keeps the ids of different proxies apart.
+/// Generates the ids of messages sent over HTTP. Every proxy puts the loopback address into its ids, and a random salt
+/// keeps the ids of different proxies apart.
 static IDS: LazyLock<UniqueKeyGenerator> = LazyLock::new(|| {
     let ip = Ipv4Addr::LOCALHOST.into();
     UniqueKeyGenerator::new(
@@ -49,7 +49,7 @@ static IDS: LazyLock<UniqueKeyGenerator> = LazyLock::new(|| {
     )
 });
 
-/// The context of a request to `messages` or `batch`. Its methods take the URL's parameters and the body.
+/// The context of a request to `messages` or `batch`.
 pub(super) struct Sending<'a> {
     pub(super) call: &'a Call,
     pub(super) topic: &'a str,
@@ -160,7 +160,7 @@ impl Sending<'_> {
         }))
     }
 
-    /// Reads the request's body. `max_len` computes the request's size limit from the size limit of a message's body.
+    /// `max_len` computes the request's size limit from the size limit of a message's body.
     async fn read_body(
         &self,
         body: Incoming,

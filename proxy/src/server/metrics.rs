@@ -113,9 +113,8 @@ impl Monitored for EmbeddedProxy {
         Trouble::readiness(self.trouble())
     }
 
-    /// While the proxy drains for a shutdown, the broker counts as unready too. Any other problem is reported, but
-    /// leaves the broker ready, since the broker still serves the clients that do not use the proxy. `waiting()` marks
-    /// a problem as one that does not affect readiness.
+    /// While the proxy drains, the broker counts as unready too. Any other problem is marked with `waiting()`, which
+    /// reports it but leaves the broker ready, because the broker still serves the clients that do not use the proxy.
     fn trouble(&self) -> Option<Trouble> {
         if self.0.draining.is_cancelled() {
             return self.0.trouble();

@@ -107,8 +107,8 @@ impl Proxy {
             proxy.clone(),
         );
         let monitoring = monitoring.map_err(io::Error::other)?;
-        // Tell the other servers of this process the proxy's port. If a gRPC client connects to a broker's or name
-        // server's port by mistake, that server's warning can then name the right port.
+        // If a gRPC client connects by mistake to a broker or name server in this process, that server's warning can
+        // then name the right port.
         grpc_client::name_proxy_port(address.port());
         let tasks = TaskTracker::new();
         let name_server_client = Client::new(ClientConfig {

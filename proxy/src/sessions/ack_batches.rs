@@ -2,9 +2,10 @@
 //! each message.
 //!
 //! The first acknowledgement opens a batch, yields so that the other ready calls of its connection can join, and then
-//! sends the batch. No timer is involved. If one of the receipt handles has expired, the broker's answer does not say
-//! which one. So unless the whole batch succeeds, each acknowledgement is sent again alone. That is harmless, because
-//! acknowledgements are idempotent.
+//! sends the batch. No timer is involved.
+//!
+//! If a receipt handle has expired, the broker's answer does not say which one. So unless the whole batch succeeds,
+//! each acknowledgement is sent again alone. That is harmless, because acknowledgements are idempotent.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -66,9 +67,10 @@ struct ItemKey {
 }
 
 impl AckBatches {
-    /// Returns whether the broker has confirmed `ack` as part of a batch. If not, the caller must send `ack` alone. If
-    /// `ack` opens the batch, `call_broker` is used to send it. That function gets the request and the earliest
-    /// deadline of the batch's calls, and returns the broker's answer on success.
+    /// Returns whether the broker has confirmed `ack` as part of a batch. If not, the caller must send `ack` alone.
+    ///
+    /// If `ack` opens the batch, `call_broker` sends the batch. It gets the request and the earliest deadline of the
+    /// batch's calls, and returns the broker's answer on success.
     pub(crate) async fn acknowledge<F: Future<Output = Option<Command>>>(
         &self,
         ack: Ack<'_>,
@@ -138,7 +140,7 @@ impl Batch {
     ) {
         let_ready_calls_run().await;
         let entries = std::mem::take(&mut *self.entries.lock());
-        // A single acknowledgement needs no batch. Dropping its entry makes the caller send it alone.
+        // A single acknowledgement needs no batch.
         if entries.len() < 2 {
             return;
         }

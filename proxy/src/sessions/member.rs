@@ -51,7 +51,7 @@ pub(crate) struct Activity {
     pub(crate) is_push: bool,
     pub(crate) subscriptions: BTreeMap<String, SubscribedTopic>,
     pub(crate) stream: Option<TelemetrySender>,
-    /// How often the client has announced that it is shutting down. Waiting receive calls end when this changes.
+    /// How many times the client has announced that it is shutting down. Waiting receive calls end when this changes.
     pub(crate) terminations: u64,
     /// When the proxy last renewed the registration of this client, if it is an HTTP client.
     pub(crate) renewed: Option<Instant>,
@@ -78,7 +78,6 @@ impl Activity {
     }
 }
 
-/// The part of a session that describes the client.
 pub(crate) struct Member {
     pub(crate) identity: Identity,
     pub(crate) language: Language,

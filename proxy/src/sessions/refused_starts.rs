@@ -1,9 +1,9 @@
 //! Remembers why a gRPC client was refused at startup, so that RocketMQ's Java SDK reports the real reason.
 //!
 //! A client starts by calling `QueryRoute` for its topics, and then sends its settings. If the proxy refuses the
-//! settings, the stream ends. The Java SDK then repeats both steps twice, and reports only the last failure. It reuses
-//! the ended stream, so that failure would hide the reason. The proxy therefore fails each repeated `QueryRoute` with
-//! the original refusal.
+//! settings, the stream ends. The Java SDK then repeats both steps twice, and reports only the last failure. Because
+//! the SDK reuses the ended stream, that last failure would not show the original reason. The proxy therefore fails
+//! each repeated `QueryRoute` with the original refusal.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -21,8 +21,8 @@ const MAX_TOPICS_PER_CLIENT: usize = 1024;
 
 struct RefusedStart {
     identity: Identity,
-    /// The topics in the refused settings. Only the routes of these topics are refused. A running client that has lost
-    /// access to one topic can thus still look up others.
+    /// The topics in the refused settings. Only their routes are refused, so a running client that has lost access to
+    /// one topic can still look up others.
     topic_hashes: Vec<i32>,
     refusal: Refusal,
     refused_at: Instant,

@@ -14,7 +14,7 @@ use crate::sessions::session::{Session, Sessions};
 use crate::wire::headers::Headers;
 use crate::wire::status::{Refusal, Result};
 
-/// A client's slot on one connection. The client's calls share it, and after admission the connection holds it too.
+/// The client's calls share the slot, and after admission the connection holds it too.
 pub(crate) struct ClientSlot {
     slots: Weak<ClientSlots>,
     identity: Identity,
@@ -23,8 +23,8 @@ pub(crate) struct ClientSlot {
     /// broker to learn whether the account is deleted.
     authenticating_broker: OnceLock<Arc<str>>,
     is_admitted: AtomicBool,
-    /// The slot is *revoked* when the client loses a right, and this channel then carries the refusal. Dropping the
-    /// receiver with the slot closes the channel, which ends the task of `revoke_after`.
+    /// Carries the refusal when the client loses a right, which *revokes* the slot. Dropping the slot drops the
+    /// receiver, which closes the channel and so ends the task of `revoke_after`.
     revocation: (
         watch::Sender<Option<Refusal>>,
         watch::Receiver<Option<Refusal>>,
@@ -148,7 +148,6 @@ impl ClientSlots {
         })
     }
 
-    /// Finds or creates the session and the slot in which a call of this client runs.
     pub(crate) fn bind(
         self: &Arc<Self>,
         identity: Identity,

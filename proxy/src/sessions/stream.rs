@@ -18,8 +18,8 @@ pub(crate) struct TelemetrySender {
 }
 
 impl TelemetrySender {
-    /// Before sending, waits for room if clients have left too many response bytes unread, on this connection or in the
-    /// whole proxy. The wait also keeps the caller from reading more of the client's commands.
+    /// Waits before sending while clients have left too many response bytes unread, on this connection or in the whole
+    /// proxy. The wait also keeps the caller from reading more of the client's commands.
     pub(crate) async fn send(
         &self,
         command: &TelemetryCommand,
