@@ -1,5 +1,5 @@
-//! Protocol fields for deduplicating sends, shared by brokers, proxies and clients. If a message is sent again within
-//! its topic's deduplication window, the repeat is not stored.
+//! Protocol fields for deduplicating sends. A message that is sent again within its topic's deduplication *window* is
+//! not stored again.
 
 use std::fmt;
 
@@ -18,8 +18,8 @@ pub const DUPLICATE: &str = "duplicate";
 /// The ext field of a send's answer with the [`Placement`] of each message, joined by `,`. Present if any message is a
 /// duplicate.
 pub const PLACEMENTS: &str = "placements";
-/// The prefix of a key in a broker's runtime table; the topic's name follows. The key exists if the broker remembers
-/// the topic's messages for less than the configured window, and its value is that shorter time in seconds.
+/// A key prefix in a broker's runtime table, followed by a topic. The key exists if the broker remembers the topic's
+/// messages for less than the configured window. Its value is that shorter time in seconds.
 pub const SHORT_WINDOW: &str = "dedupShortWindow@";
 
 /// A longer unique key is left out of a [`Placement`], so that the answer to a batch stays small.
@@ -112,9 +112,9 @@ impl<'a> Header<'a> for SendAnswer<'a> {
     }
 }
 
-/// Chooses the broker set to which a message with this deduplication id is always sent, so that a repeat reaches the
-/// broker that has the first copy. The choice uses rendezvous hashing, so adding or removing a set moves only that
-/// set's share of the ids.
+/// The broker set to which a message with this deduplication id is always sent, so that a repeat reaches the broker
+/// that has the first copy. Uses rendezvous hashing, so adding or removing a set moves only that set's share of the
+/// ids.
 pub fn home_set<'n>(id: &str, broker_names: impl IntoIterator<Item = &'n str>) -> Option<&'n str> {
     let hash = |text: &str| u64::from(java_string_hash(text).cast_unsigned());
     let id_bits = hash(id) << 32;

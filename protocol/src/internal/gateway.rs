@@ -1,8 +1,8 @@
 //! Header fields and bodies that clients and servers exchange with a gateway. An *inner address* is the real address of
 //! a server behind the gateway.
 //!
-//! With `SELECT_SERVER`, a client tells the gateway to which server to relay its connection. With `INTRODUCE_CLIENT`,
-//! the gateway tells a server which client is behind a connection.
+//! With `SELECT_SERVER`, a client chooses the server to which the gateway relays its connection. With
+//! `INTRODUCE_CLIENT`, the gateway tells a server which client is behind a connection.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,8 +15,8 @@ use crate::body::body;
 /// the answer.
 pub const KNOWS_GATEWAYS_FIELD: &str = "knowsGateways";
 
-/// Added by a gateway to a name server's answer, so that the client knows that it has to reach every server through
-/// that gateway. The value lists the inner addresses of the name servers, separated by `;`.
+/// A gateway adds this field to a name server's answer, to tell the client to reach every server through the gateway.
+/// The value lists the inner addresses of the name servers, separated by `;`.
 pub const GATEWAY_FIELD: &str = "gateway";
 
 /// In `SELECT_SERVER`: the inner address of a broker, filter server or name server.
@@ -31,14 +31,14 @@ pub const CERTIFIED_FIELD: &str = "certified";
 /// In a request that a slave forwards: the IP address of the client that sent it.
 pub const CLIENT_ADDRESS_FIELD: &str = "clientAddress";
 
-/// Beside the client's address in a forwarded request: the IP address of the gateway through which that client has
-/// come.
+/// In a request that a slave forwards: the IP address of the gateway through which the client has come.
 pub const CLIENT_GATEWAY_FIELD: &str = "clientGateway";
 
 /// In a broker's registration, and in its answer to a filter server's registration: the broker admits any client.
 ///
-/// A server without access control may be relying on a firewall, which a gateway bypasses. So it accepts a gateway's
-/// clients only if it has received this field: a filter server from its broker, a name server from every broker set.
+/// A server without access control may be relying on a firewall, which a gateway bypasses. So such a server accepts a
+/// gateway's clients only if it has received this field. A filter server needs the field from its broker, and a name
+/// server needs it from every broker set.
 pub const OPEN_ACCESS_FIELD: &str = "admitsAnybody";
 
 /// The configuration key and registration field for a broker set's *advertised* address, at which classic clients reach

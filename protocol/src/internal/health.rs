@@ -141,7 +141,7 @@ body! {
 }
 
 impl ProblemList {
-    /// Adds a problem if `reason` is `Some`, so that the result of a check can be passed directly.
+    /// Adds a problem if `reason` is `Some`.
     pub fn add(&mut self, impact: Impact, kind: ProblemKind, reason: Option<impl Into<String>>) {
         self.extend(reason.map(|reason| Problem::new(impact, kind, reason)));
     }
@@ -160,8 +160,8 @@ impl ProblemList {
             .all(|problem| problem.impact != Impact::NotReady)
     }
 
-    /// Encodes the problems as (key, value) fields. The full list goes into `PROBLEMS`. The reason of the worst failure
-    /// also goes into [`TROUBLE`], the only field that older tools read.
+    /// Puts the full list into the field `PROBLEMS`. The reason of the worst failure also goes into [`TROUBLE`], the
+    /// only field that older tools read.
     pub fn to_fields(&self) -> Vec<(&'static str, String)> {
         let mut fields = Vec::new();
         if let Some(worst) = self.failures().next() {

@@ -1,5 +1,4 @@
-//! The JSON request and answer with which tools ask a broker for the lag of its consumer groups, as a message count and
-//! as a time.
+//! The request and answer for the lag of a broker's consumer groups, as a message count and as a time.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! The JSON request and answer of LOCATE_MESSAGES, with which a tool searches one broker for the messages with a given
-//! key, and learns what each consumer group has done with them.
+//! The request and answer of LOCATE_MESSAGES, which searches one broker for the messages with a given key, and reports
+//! what each consumer group has done with them.
 //!
 //! When a group fails to consume a message, the broker stores a *copy* of that *original* message, as a retry or a dead
 //! letter.
@@ -151,8 +151,7 @@ body! {
 pub fn original_message_key(topic: &str, record: &MessageView) -> String {
     // Strip the namespace, because an orderly Java consumer omits it when it records the original topic in a retry.
     let topic = name::without_any_namespace(topic);
-    // Prefer the id that the producer assigned. Without one, use the original's offset id. Copies carry that id in a
-    // property.
+    // Prefer the unique key. Without one, use the original's offset id, which copies carry in a property.
     let first_id = record.properties().get(property::ORIGIN_MESSAGE_ID);
     match record.unique_key().or(first_id) {
         Some(id) => format!("{topic}#{id}"),

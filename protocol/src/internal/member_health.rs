@@ -15,17 +15,18 @@ pub const UNHEALTHY_MEMBERS_FIELD: &str = "verdict";
 pub const HUNG_AFTER_MS: i64 = 3_000;
 
 body! {
-    /// The durations of the commit log's most recent fsyncs. Median and minimum cover the last few seconds that had
-    /// fsyncs. The two *waits* cover half a minute, and say how long fsyncs hold up sends.
+    /// The durations of the commit log's most recent fsyncs. The median and the minimum cover the last few seconds that
+    /// had fsyncs. The two *waits* cover half a minute, and say how long fsyncs hold up sends.
     #[derive(Copy, Eq)]
     #[non_exhaustive]
     pub struct SyncTimes: Standard {
         median_us: i64 = "medianMicros";
         min_us: i64 = "minMicros";
-        /// The wait without the worst few stalls, which may be accidents. It falls as soon as the disk recovers.
+        /// Like `wait_us`, but without the worst few stalls, which may be accidents. It falls as soon as the disk
+        /// recovers.
         recurring_wait_us: i64 = "recurringWaitMicros";
-        /// The wait with all fsyncs: the sum of their squared durations, divided by the elapsed time. The durations are
-        /// squared because a longer fsync holds up more sends, and each for longer. Earlier releases send `None`.
+        /// The sum of the squared durations of all fsyncs, divided by the elapsed time. The durations are squared
+        /// because a longer fsync holds up more sends, and each for longer. Earlier releases send `None`.
         wait_us: Option<i64> = "waitMicros";
     }
 }
@@ -48,8 +49,8 @@ impl SyncTimes {
         }
     }
 
-    /// Keeps a disk whose times are within `limit_us` from counting as slow. The name servers judge by `min_us` and
-    /// `recurring_wait_us`, so each becomes 0 unless it exceeds the limit.
+    /// Sets `min_us` and `recurring_wait_us` to 0 unless they exceed `limit_us`. The name servers judge a disk by these
+    /// two times, so a disk within the limit does not count as slow.
     #[must_use]
     pub fn tolerating(self, limit_us: i64) -> Self {
         let if_beyond = |us| if us > limit_us { us } else { 0 };

@@ -1,5 +1,4 @@
-//! A client's in-memory copy of the catalog (`Content`), and the conversion of edits to that copy into compare-and-set
-//! proposals.
+//! A client's in-memory copy of the catalog, and the conversion of its edits into compare-and-set proposals.
 
 use std::collections::BTreeMap;
 
@@ -61,9 +60,8 @@ impl Content {
     /// Builds the proposals for `edits`: none if they change nothing, and more than one only if they exceed the size
     /// limit.
     ///
-    /// Normally each proposal repeats all preconditions, unless one large entry leaves no room for them. If the
-    /// preconditions exceed `MAX_REPEATED_CONDITION_BYTES`, they are instead spread over the proposals like the other
-    /// edits.
+    /// Each proposal repeats all preconditions, unless one large entry leaves no room for them. Preconditions that
+    /// exceed `MAX_REPEATED_CONDITION_BYTES` in total are instead spread over the proposals like the other edits.
     pub fn proposals(&self, edits: Edits) -> Vec<Proposal> {
         let is_unchanged = |key: &String, value: &Option<Opaque>| {
             self.entries.get(key).map(|entry| &entry.value) == value.as_ref()
@@ -84,7 +82,7 @@ impl Content {
         }
         let repeated_bytes = repeated.bytes();
         let mut proposals: Vec<Proposal> = Vec::new();
-        // The bytes left in the last proposal. It starts at 0, so that the first edit starts a proposal.
+        // The bytes left in the last proposal. With 0, the first edit starts a proposal.
         let mut room = 0;
         for (key, value) in edits.values {
             if repeated.expect.contains_key(&key) {
@@ -116,8 +114,7 @@ impl Content {
             }
         }
         proposals.retain(|proposal| !proposal.set.is_empty() || !proposal.remove.is_empty());
-        // Only the first proposal can require that the catalog is still at the known revision. Applying it raises the
-        // revision, so later proposals would always fail that check.
+        // Only the first proposal can require the catalog's known revision, because applying it raises the revision.
         if let Some(first) = proposals.first_mut() {
             first.if_revision = edits.needs_same_revision.then_some(self.version.revision);
         }

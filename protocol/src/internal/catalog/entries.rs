@@ -49,8 +49,7 @@ setting! {
 }
 
 setting! {
-    /// While this entry exists, the cluster is *fenced*: it serves only administrators, because another site takes
-    /// over.
+    /// While this entry exists, the cluster is fenced.
     pub struct FenceEntry: Fence {
         /// When it was fenced, in ms since 1970.
         at_ms: i64 = "at";
@@ -191,8 +190,8 @@ setting! {
         /// The sets at which the topic was deleted while other sets still have it, so that `mqadmin` can report an
         /// incomplete deletion. An update of the topic clears the list.
         deleted_at: BTreeSet<String> = "deletedAt";
-        /// The sets that have left the topic, but keep its messages. A set that has the topic normally adds itself to
-        /// `sets` if it is missing there. A set in this list does not.
+        /// The sets that have left the topic, but keep its messages. Unlike other sets that have the topic, they do not
+        /// add themselves to `sets` when they are missing there.
         left: BTreeSet<String> = "left";
         /// Whether `topicFilterType` is `MULTI_TAG`.
         multi_tag: bool = "multiTag";
@@ -215,7 +214,7 @@ impl TopicEntry {
             .is_some_and(|resize| resize.step != ResizeStep::Shrinking)
     }
 
-    /// The topic's retention: its attribute `reserve.time`.
+    /// The attribute `reserve.time`.
     pub fn reserved_hours(&self) -> Option<i64> {
         self.attributes.get("reserve.time")?.parse().ok()
     }
@@ -279,8 +278,8 @@ impl ToJson for ConsumeMode {
 }
 
 setting! {
-    /// A consumer group. Its settings (`SubscriptionGroupConfig`) are kept in `other`, the field that `setting!` adds
-    /// for undeclared JSON fields. Only settings that differ from the defaults are stored.
+    /// A consumer group. Its settings (`SubscriptionGroupConfig`) are kept in `other`, which `setting!` adds for
+    /// undeclared JSON fields. Only settings that differ from the defaults are stored.
     pub struct GroupEntry: Group {
         /// Its consume modes, by topic.
         modes: BTreeMap<String, ConsumeMode> = "modes";

@@ -30,7 +30,7 @@ impl FilterEntry {
         }
     }
 
-    /// Converts this entry, which is stored under `name`. Returns `None` if the name is malformed.
+    /// Converts this entry, whose name is `name`. Returns `None` if the name is malformed.
     pub fn into_version(self, name: &str) -> Option<FilterVersion> {
         let (filter, number) = name.split_once('@')?;
         Some(FilterVersion {
@@ -51,7 +51,7 @@ setting! {
         hash: String = "hash";
         /// What to do with a message on which the filter fails: one of [`FilterAttachment::ON_ERROR`].
         on_error: String = "onError";
-        /// What the filter reads as its parameters. They may hold a secret.
+        /// The filter's parameters, which may hold a secret.
         parameters: BTreeMap<String, String> = "parameters";
         version: i32 = "version";
     }
@@ -73,8 +73,8 @@ impl AttachmentEntry {
         }
     }
 
-    /// Converts this entry, which is stored under `name`. Returns `None` if the name is malformed. The attachment's id
-    /// and timestamp are unset.
+    /// Converts this entry, whose name is `name`, without an id or a timestamp. Returns `None` if the name is
+    /// malformed.
     pub fn into_attachment(self, name: &str) -> Option<FilterAttachment> {
         let (topic, group) = name.split_once('@')?;
         Some(FilterAttachment {

@@ -1,7 +1,7 @@
 //! The name servers' protocol for the catalog (codes 31100 to 31103). At this level a catalog is a versioned map of
 //! opaque values, with compare-and-set.
 //!
-//! The four requests, each with its body and its answer:
+//! The body and the answer of each request:
 //!
 //! - `Staging` → `Version` creates a catalog. A catalog may be larger than one request, so it is uploaded as a draft in
 //!   several steps, and then published.
@@ -34,8 +34,8 @@ pub const ABSENT: i64 = 0;
 /// An ext field in the answers to broker registrations and cluster info requests: the clusters that have a catalog,
 /// separated by `,`. Absent if there is none.
 pub const CATALOGS_FIELD: &str = "catalogs";
-/// An ext field in the cluster info answer: the sets that take no new messages because they are being removed (draining
-/// or retired). Each is written as `CLUSTER:SET`, separated by `,`.
+/// An ext field in the cluster info answer: the draining and retired sets, which take no new messages. Each is written
+/// as `CLUSTER:SET`, separated by `,`.
 pub const INACTIVE_SETS_FIELD: &str = "inactiveSets";
 
 /// The bytes of JSON that an entry takes besides its key and value: its revision and punctuation.
@@ -234,7 +234,7 @@ body! {
 }
 
 impl Proposal {
-    /// A proposal for the catalog with this id that changes nothing yet.
+    /// An empty proposal for the catalog with this id.
     pub fn new(id: impl Into<String>) -> Self {
         Self {
             id: id.into(),
@@ -344,7 +344,7 @@ body! {
 }
 
 wire_enum! {
-    /// Why a catalog request has failed. With every reason except [`Reason::Uncertain`], nothing was changed.
+    /// Why a catalog request has failed. Nothing was changed, unless the reason is [`Reason::Uncertain`].
     pub enum Reason {
         /// No name server keeps catalogs: they lack `enableControllerInNamesrv`, or run an earlier release.
         Unsupported = "unsupported",

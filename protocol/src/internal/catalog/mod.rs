@@ -1,9 +1,7 @@
-//! Requests and entry types of the catalog. `map` treats it as a versioned map of opaque values, and `setting` gives
-//! the keys and values their format.
+//! Requests and entry types of the catalog.
 //!
-//! An entry's key is `KIND/NAME`. The catalog's *revision* rises with each change, and each entry has the revision at
-//! which it last changed. The *leader* is the name server that currently leads the Raft group. A broker *follows* the
-//! catalog when it keeps a local copy and applies the entries.
+//! An entry's key is `KIND/NAME`, and its revision is the one at which it last changed. The *leader* is the name server
+//! that leads the Raft group. A broker *follows* the catalog when it keeps a local copy and applies the entries.
 //!
 //! In a declaration with `setting!`, the word after the colon is the entry's `Kind`.
 

@@ -44,7 +44,7 @@ body! {
         applied: Option<Version> = "applied";
         /// Whether the broker uses access control.
         checks_access: bool = "checksAccess";
-        /// Whether it has seen the catalog since it started or became master.
+        /// Whether the broker has seen the catalog since it started or became master.
         is_caught_up: bool = "isCaughtUp";
         is_master: bool = "isMaster";
         /// Whether the broker's release can apply broker configuration keys from the catalog. Release 0.1.5 cannot, and
@@ -58,7 +58,7 @@ body! {
         /// The catalog entries that the broker has not fully applied: key → reason. Entries that the caller may not see
         /// are omitted. A topic whose tombstone is listed here can be neither read nor written.
         pending: BTreeMap<String, String> = "pending";
-        /// Whether it serves producers and consumers.
+        /// Whether the broker serves producers and consumers.
         serves: bool = "serves";
         /// The broker sets listed in the broker's local copy of the catalog, by name.
         sets: BTreeMap<String, SetEntry> = "sets";

@@ -32,7 +32,7 @@ wire_enum! {
         Attachment = "attachment",
         /// A configuration key of all brokers.
         BrokerKey = "key",
-        /// Closes the cluster for producers and consumers. A single entry, with an empty name.
+        /// Fences the cluster. A single entry, with an empty name.
         Fence = "fence",
     }
 }
@@ -74,7 +74,7 @@ fn to_json_text(value: &(impl ToJson + ?Sized)) -> Opaque {
 pub struct RawFields(pub(super) BTreeMap<String, Opaque>);
 
 impl RawFields {
-    /// The members of `object` that have none of these names.
+    /// The members of `object` whose names are not in `known`.
     pub(super) fn except(object: &Value<'_>, known: &[&str]) -> Result<Self, BodyError> {
         let others = object.members()?.iter().filter_map(|(name, value)| {
             let name = name.as_text().filter(|name| !known.contains(name))?;
@@ -83,7 +83,6 @@ impl RawFields {
         Ok(Self(others.collect()))
     }
 
-    /// The fields of `body`'s JSON encoding.
     pub(super) fn of(body: &impl ToJson) -> Self {
         let text = to_json_text(body);
         let fields = json::read(&text.0)
