@@ -1,5 +1,4 @@
-//! Protocol extensions that only mini-MQ's crates use, with no stability guarantee. Each submodule has the wire types
-//! or shared rules of one feature.
+//! Protocol extensions that only mini-MQ's crates use, with no stability guarantee.
 //!
 //! Constants whose names end in `_FIELD` name ext fields.
 
@@ -42,8 +41,8 @@ pub fn parse_duration(text: &str) -> Result<std::time::Duration, String> {
 /// error, counts as alive.
 pub const PROBE_FIELD: &str = "probe";
 
-/// In a `READ_LOG` request, with which the backup tool reads the commit log: reports that the record at the requested
-/// offset is damaged. The broker then checks that record.
+/// In a `READ_LOG` request: the backup tool reports that the record at the requested offset is damaged. The broker then
+/// checks that record.
 pub const DAMAGED_FIELD: &str = "damaged";
 
 /// In the answer to `BEGIN_BACKUP`: the last part of the returned log range is not confirmed, so a failover may remove
@@ -54,8 +53,8 @@ pub const UNCONFIRMED_FIELD: &str = "unconfirmed";
 /// metric.
 pub const BACKED_UP_FIELD: &str = "backedUp";
 
-/// In a receive (POP) request: the maximum offset of each queue at the time when the consumer started, comma-separated
-/// in the order of the queue ids. A new group that consumes only new messages starts at these offsets.
+/// In a POP request: the maximum offset of each queue when the consumer started, comma-separated in the order of the
+/// queue ids. A new group that consumes only new messages starts at these offsets.
 pub const QUEUE_ENDS_FIELD: &str = "queueEnds";
 
 /// The prefix of the keys `lostMessages.TOPIC@GROUP`, which count the messages that were removed before the group
@@ -72,9 +71,9 @@ pub const SEEK_FIELD: &str = "seek";
 /// In `UPDATE_CONSUMER_OFFSET`: the offset comes from a consumer, not from an operator, so it may be outdated.
 pub const BY_CONSUMER_FIELD: &str = "byConsumer";
 
-/// In `QUERY_CONSUMER_OFFSET` from another broker set: a new group has started at that set, and consumes the messages
-/// stored since this many ms ago. If the group is new at the receiving set too, it starts at the same point in time
-/// there. The value is an age, not a time, so that the two clocks need not agree.
+/// In `QUERY_CONSUMER_OFFSET` from another broker set: a new group at that set has started with the messages stored
+/// this many ms ago. If the group is new at the receiving set too, it starts there at the same point in time. The value
+/// is an age so that the two clocks need not agree.
 pub const STARTED_MS_AGO_FIELD: &str = "startedMillisAgo";
 
 /// In a request for the members of a group: asks the broker to compare the members' subscriptions to this topic,

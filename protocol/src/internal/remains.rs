@@ -56,8 +56,8 @@ body! {
         group: Option<String> = "group";
         /// Whether a connected member of that group reads the topic.
         has_members: bool = "hasMembers";
-        /// Whether `count` may be incomplete, because there may be messages that the answering broker does not know: in
-        /// the archive, or in a store that the broker set used earlier.
+        /// Whether `count` may lack messages that the answering broker does not know: those in the archive, or in an
+        /// earlier store of the broker set.
         is_count_unknown: bool = "isCountUnknown";
         kind: RemainsKind = "kind";
         /// The topic. `None` if the broker has counted waiting messages without reading their records, or if the entry

@@ -1,7 +1,5 @@
-//! Properties of request codes that determine how brokers, gateways and admin tools treat a request. Each code lists
-//! its traits where it is declared, in [`crate::code::request`].
-//!
-//! "Trait" means such a property here, not a Rust trait.
+//! *Traits* are properties of request codes that determine how brokers, gateways and admin tools treat a request. Each
+//! code lists its traits where it is declared, in [`crate::code::request`].
 
 use crate::code::{request, traits_of};
 use crate::{Command, SerializeType};
@@ -23,8 +21,8 @@ pub enum Trait {
     /// A proxy may make the request on behalf of a gRPC client, and pass on that client's signature. Such a signature
     /// does not cover the request's content, so brokers accept it only for these codes.
     ForSdks,
-    /// If a slave forwards requests to its master, it passes such a request on without parsing it. Sends lack this
-    /// trait because they are forwarded separately, after their quotas are checked.
+    /// A slave that forwards requests to its master passes this request on without parsing it. Sends lack this trait
+    /// because they are forwarded separately, after their quotas are checked.
     Forwarded,
     /// The request removes messages, so later sends must not be processed before it. Otherwise deduplication could drop
     /// such a send as the duplicate of a message that this request then removes.

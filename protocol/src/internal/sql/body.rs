@@ -40,7 +40,7 @@ pub enum UnreadableBody {
     NotJson(usize),
     #[error("the body is nested deeper than {MAX_BODY_DEPTH} levels, at byte {0}")]
     TooDeep(usize),
-    /// A number that the expression names cannot be compared.
+    /// A number that the expression reads cannot be compared.
     #[error(
         "the number at byte {0} of the body has more than {MAX_NUMBER_LEN} characters, or an exponent beyond 32 bits"
     )]
@@ -147,8 +147,8 @@ pub(super) fn read_document<'b>(
         spans: smallvec![0..0; paths.nodes.len()],
     };
     scanner.scan_document().map_err(|error| match error {
-        // Report a body that looks like UTF-16 as an encoding error. It has passed the UTF-8 check, because ASCII
-        // characters in UTF-16 only add a zero in every other byte.
+        // Report UTF-16 as an encoding error. ASCII characters in UTF-16 pass the UTF-8 check, because they only add a
+        // zero in every other byte.
         ScanError::Syntax(at) if matches!(body, [_, 0, _, 0, ..] | [0, _, 0, _, ..]) => {
             UnreadableBody::NotUtf8(at)
         }
@@ -158,8 +158,8 @@ pub(super) fn read_document<'b>(
     let mut spans = scanner.spans;
     let mut fields = Vec::with_capacity(spans.len());
     for (id, node) in paths.nodes.iter().enumerate() {
-        // Discard a value that lies outside its parent's value. This happens if an object has the same member name
-        // twice. Only the last member of that name counts, and this value was found inside an earlier one.
+        // If an object repeats a member name, only the last such member counts. A value that was found inside an
+        // earlier one lies outside its parent's span, and is discarded.
         if !spans[node.parent].contains(&spans[id].start) {
             spans[id] = 0..0;
         }

@@ -1,8 +1,8 @@
-//! Watches a where expression over many messages for two signs that it has a mistake. One is a type mismatch. The other
-//! is a property or body field that no message has: its name may be misspelt.
+//! Watches a where expression over many messages for signs of a mistake: a mismatch, or a property or body field that
+//! no message has, whose name may be misspelt.
 //!
-//! For each message, the evaluator calls `start_message`, then `record` and `record_field` as it meets values, and then
-//! `finish_message`.
+//! For each message, the evaluator calls `start_message`, then `record` and `record_field` for the values that it
+//! reads, and then `finish_message`.
 //!
 //! `report` returns the likely mistakes: mismatches, and missing properties that the expression requires. `never_found`
 //! returns the missing body fields and optional properties, which may just be rare.
@@ -14,7 +14,7 @@ use super::paths::PathId;
 use super::report::{MAX_KINDS, MismatchCount, MismatchReport};
 use super::value::Value;
 
-/// What the evaluations so far have found at a path. The variants are ordered, and a path keeps the highest one seen.
+/// What the evaluations so far have found at a path. A path keeps the highest variant seen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Presence {
     /// No evaluation has read the path.
@@ -96,8 +96,8 @@ impl MismatchCounter {
             .map(|(name, _)| MismatchCount::missing_property(name, self.checked))
     }
 
-    /// Reports the type mismatches, and the properties that no message had. Optional properties, which the expression
-    /// tests with `IS NULL`, are not reported as missing.
+    /// Reports the mismatches, and the properties that no message had. Leaves out *optional* properties, which the
+    /// expression tests with `IS NULL`.
     pub(super) fn report(&self, tree: &Tree, names: &PropertyNames) -> MismatchReport {
         let mistyped = self.counts.iter().map(|(mismatch, messages)| {
             let path = match mismatch.subject {
@@ -125,8 +125,8 @@ impl MismatchCounter {
 
     /// Describes the body fields and the optional properties that were never found.
     pub(super) fn never_found(&self, tree: &Tree, names: &PropertyNames) -> Vec<String> {
-        // Leave out a path if one of its ancestors has the wrong type, such as an array in place of an object. `report`
-        // already lists that as a mismatch.
+        // Leave out a path if one of its ancestors has the wrong type, because `report` already lists that as a
+        // mismatch.
         let has_mistyped_ancestor = |path: PathId| {
             self.counts
                 .iter()

@@ -27,8 +27,7 @@ pub(super) fn evaluate<'p>(
 ) -> EvalResult<Option<bool>> {
     Ok(match expression {
         Expression::Constant(Constant::Bool(value)) => Some(*value),
-        // The constant NULL is unknown. The other cases of this arm cannot occur, because the parser does not accept
-        // them as conditions.
+        // NULL is unknown. The other cases cannot occur, because the parser does not accept them as conditions.
         Expression::Constant(_) | Expression::Property(_) | Expression::Negate(_) => None,
         // These occur only in where expressions.
         Expression::Field(_)
@@ -154,7 +153,7 @@ fn compare(left: Value<'_>, right: Value<'_>) -> EvalResult<Option<Ordering>> {
     }))
 }
 
-/// Compares a number with a text, which is parsed as that number's type.
+/// Parses `text` as the type of `number`.
 fn compare_number_with_text(number: Value<'_>, text: &str) -> EvalResult<Option<Ordering>> {
     Ok(match number {
         Value::Int(n) => Some(

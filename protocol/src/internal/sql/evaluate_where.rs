@@ -1,5 +1,4 @@
-//! Evaluates a where expression against one message. Also records mismatches, so that tools can point out mistakes in
-//! the expression.
+//! Evaluates a where expression against one message, and records mismatches.
 //!
 //! Each prefix of a path has a node in `Paths`. A path's *route* lists these nodes from the first `[*]` on. The route
 //! of `$.items[*].price` is `$.items[*]` and then `$.items[*].price`.
@@ -27,7 +26,7 @@ struct Operand<'v> {
     value: Value<'v>,
 }
 
-/// The state of one evaluation. The body is parsed lazily, when the first path is reached.
+/// The state of one evaluation. The body is not parsed until the first path is reached.
 pub(super) struct Evaluation<'e, 'm> {
     pub(super) paths: &'e Paths,
     pub(super) names: &'e PropertyNames,
@@ -52,7 +51,7 @@ impl Evaluation<'_, '_> {
         }
     }
 
-    /// The three-valued result of a condition. `chain(…, false)` is AND, and `chain(…, true)` is OR.
+    /// `chain(…, false)` is AND, and `chain(…, true)` is OR.
     fn truth(&self, condition: &Expression) -> Truth {
         match condition {
             Expression::Constant(Constant::Bool(value)) => Some(*value),
@@ -194,8 +193,8 @@ impl Evaluation<'_, '_> {
         truth
     }
 
-    /// Evaluates `<`, `<=`, `>` or `>=`. Compares as text only if one side is a text literal or a cast to text, and
-    /// otherwise as numbers. Two fields are not compared as text, because that would make `"9"` greater than `"10"`.
+    /// Compares as text if one side is a text literal or a cast to text, and otherwise as numbers. Two fields are not
+    /// compared as text, because that would make `"9"` greater than `"10"`.
     fn compare(&self, operator: CompareOp, left: Operand<'_>, right: Operand<'_>) -> Truth {
         let ordering = if left.expression.is_text() || right.expression.is_text() {
             left.value.text_order(right.value)

@@ -1,5 +1,5 @@
-//! Looks up the properties that a selector refers to in a message's encoded properties, `name 0x01 value 0x02 …`. This
-//! is most of a selector's cost, so each property is searched for on demand, without parsing the others.
+//! Looks up the properties that a selector refers to in a message's encoded properties, `name 0x01 value 0x02 …`. The
+//! lookup is most of a selector's cost, so it searches for each property on demand, without parsing the others.
 
 use std::cell::OnceCell;
 
@@ -7,7 +7,7 @@ use crate::properties::{NAME_SEPARATOR, PAIR_SEPARATOR};
 use memchr::memchr;
 use memchr::memmem::Finder;
 
-/// The number of properties, from the start of `PropertyNames`, whose values are cached while a message is evaluated.
+/// How many properties, from the start of `PropertyNames`, have their values cached while a message is evaluated.
 const MAX_CACHED: usize = 8;
 
 #[derive(Debug, Clone)]

@@ -7,9 +7,9 @@ use super::paths::Step;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Dialect {
-    /// A selector, exactly as in RocketMQ. Its numbers are Java's `int`, `long` and `double`.
+    /// Exactly as in RocketMQ. Numbers are Java's `int`, `long` and `double`.
     Subscription,
-    /// A where expression. Its numbers are exact decimals.
+    /// Numbers are exact decimals.
     Where,
 }
 
@@ -58,7 +58,8 @@ const TOO_MANY_WILDCARDS: &str = "a path has more than 8 [*]";
 
 const SYMBOLS: [&str; 11] = ["<>", ">=", "<=", "=", ">", "<", "(", ")", ",", "+", "-"];
 
-/// Syntax from other languages that users often write, each with the SQL form that the error message suggests instead.
+/// Operators and other syntax that users bring from other languages, each with the SQL form that the error message
+/// suggests.
 const FOREIGN_SPELLINGS: [(&str, &str); 8] = [
     ("==", "="),
     ("!=", "<>"),

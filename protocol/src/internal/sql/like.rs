@@ -1,5 +1,5 @@
-//! Matches the patterns of SQL's LIKE in message filters. The matcher is a bit-parallel NFA (shift-and): it tracks all
-//! positions in the pattern at once as the bits of one integer, so it never backtracks.
+//! Matches the patterns of SQL's LIKE with a bit-parallel NFA (shift-and). It tracks all positions in the pattern as
+//! the bits of one integer, so it never backtracks.
 
 use std::collections::BTreeMap;
 

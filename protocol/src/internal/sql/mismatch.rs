@@ -1,7 +1,7 @@
 //! Type mismatches, each with a hint that says how to correct the expression.
 //!
-//! A hint never quotes message content or the expression's constants. Hints appear in metrics and health reports, whose
-//! readers may have no permission to see those.
+//! A hint never quotes message content or the expression's constants, because hints appear in metrics and health
+//! reports, whose readers may have no permission to see either.
 
 use super::decimal::Decimal;
 use super::parser::Function;
@@ -57,7 +57,7 @@ impl Type {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Expected {
     ComparableWith(Type),
-    /// A text, as needed by a text search such as `LIKE`.
+    /// A text, for a search such as `LIKE`.
     Searchable,
     ArgumentOf(Function),
     /// An object or array, because `whole_path` continues below the value. `next` is the part of `whole_path` that ends

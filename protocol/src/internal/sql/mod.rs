@@ -1,13 +1,10 @@
-//! SQL92 expressions that filter messages, in two dialects with one parser. A [`Selector`] is a consumer's
-//! subscription: it tests message properties as RocketMQ's broker does (`SelectorParser` of RocketMQ 4.9.8). A *where
-//! expression* ([`WhereExpression`]) is a filter that an operator attaches to a group, or gives a tool with `--where`.
-//! It can also test fields of a JSON body, and compares numbers without rounding.
+//! SQL92 expressions that filter messages, in two dialects with one parser. A [`Selector`] behaves as in RocketMQ's
+//! broker (`SelectorParser` of RocketMQ 4.9.8). A [`WhereExpression`] can also test a JSON body, and compares numbers
+//! without rounding.
 //!
 //! Terms of these modules:
 //! - A *path* names a value in the JSON body, as `$.items[0].price` does. The wildcard `[*]` stands for every element
 //!   of an array. A *reference* is a path or a property's name.
-//! - A *mismatch* is a value whose type does not fit what the expression does with it: the filter is `$.price > 100`,
-//!   but the message's price is a text.
 //! - The logic is three-valued, and `None` is SQL's unknown.
 
 use crate::properties::Properties;
