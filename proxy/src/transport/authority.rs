@@ -20,12 +20,14 @@ const PRIORITY_LEN: usize = 5;
 
 // RFC 7541, section 5.2 and the appendices.
 const HUFFMAN: u8 = 0x80;
-/// The index of `:authority` in HPACK's static table.
+/// The value's Huffman flag is cleared, so the server may see a shorter value than the client meant. That is harmless
+/// for HPACK's dynamic table: a smaller entry only makes the server evict old entries later than the client does.
+/// Indexes count from the newest entry, so both sides still agree on them.
 const AUTHORITY_INDEX: usize = 1;
 const AUTHORITY: &[u8] = b":authority";
 const AUTHORITY_IN_HUFFMAN: &[u8] = b"\xB8\x3B\x53\x39\xEC\x32\x7D\x7F";
 
-/// Finds the header blocks among the bytes of a connection. Whatever is malformed is left for `h2` to refuse.
+/// Finds the header blocks among the bytes of a connection. Malformed input is left for `h2` to refuse.
 #[derive(Default)]
 pub(super) struct AuthorityRewriter {
     /// The bytes received so far of the next frame's header. For a padded HEADERS frame, this includes the pad length
@@ -106,8 +108,8 @@ enum HpackState {
         shift: u32,
     },
     NameLength,
-    /// A byte of a literal header name. While the name matches `:authority` so far, `expected` holds the bytes still to
-    /// match. After a mismatch it is `None`.
+    /// A byte of a literal header name. `expected` holds the bytes of `:authority` that are still to match, or `None`
+    /// after a mismatch.
     Name {
         left: usize,
         expected: Option<&'static [u8]>,
@@ -173,8 +175,7 @@ impl HpackState {
     fn rewrite(&mut self, mut block: &mut [u8]) {
         while let Some(byte) = block.split_off_first_mut() {
             *self = self.next(byte);
-            // Skip to the last byte of a name or value that does not belong to `:authority`. Only that byte changes the
-            // state.
+            // Skip to the last byte of another header's name or value, because only that byte changes the state.
             if let Self::Name {
                 left,
                 expected: None,

@@ -1,8 +1,8 @@
 //! Answers `GET /servingz`, by which a TCP balancer learns whether to keep clients at this port.
 //!
-//! `/readyz` would not do: it also fails while a node shuts down cleanly or has a full disk, and the balancer would cut
-//! off clients that are being served. `/servingz` is answered without TLS, and even when the connection limit is
-//! reached, so that it works with any settings. It reveals only whether the proxy is dismissing its clients.
+//! `/readyz` is unsuitable for this: it also fails while a node shuts down cleanly or has a full disk, so the balancer
+//! would cut off clients that are being served. `/servingz` is answered without TLS, and even at the connection limit,
+//! so that it works with any settings. It reveals only whether the proxy is dismissing its clients.
 
 use std::io;
 

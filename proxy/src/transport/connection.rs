@@ -23,11 +23,11 @@ pub(super) struct Connection {
     permit: Option<OwnedSemaphorePermit>,
     total_calls: AtomicU64,
     open_calls: AtomicUsize,
-    /// Whether a broker has allowed an HTTP request here. HTTP clients have no slot to record that.
+    /// Whether a broker has allowed an HTTP request on this connection. HTTP clients have no slot to record that.
     is_http_admitted: AtomicBool,
 }
 
-/// Counts a call until it is dropped.
+/// Counts a call as open until this guard is dropped.
 pub(super) struct OpenCall {
     connection: Arc<Connection>,
     _overhead: Charge,
@@ -60,8 +60,8 @@ impl Connection {
         })
     }
 
-    /// Runs hyper's `serving` future until the connection ends, is idle, stalls or must make room for others, or the
-    /// proxy stops or dismisses its clients. If hyper has ended the connection with an error, returns that error.
+    /// Runs hyper's `serving` future until the connection ends, is idle, stalls or is evicted, or until the proxy stops
+    /// or dismisses its clients. Returns hyper's error, if there is one.
     pub(super) async fn supervise<F: Future<Output = hyper::Result<()>>>(
         &self,
         serving: F,
@@ -101,8 +101,8 @@ impl Connection {
         self.is_http_admitted.store(true, Ordering::Relaxed);
     }
 
-    /// Returns when the connection has had no calls for `timings.idle`. If the connection is beyond the connection
-    /// limit, returns after the short `timings.drain` instead.
+    /// Returns when the connection has had no calls for `timings.idle`. A connection over the limit gets only the short
+    /// `timings.drain`.
     async fn until_idle(&self) {
         if self.permit.is_none() {
             return sleep(self.proxy.context.timings.drain).await;
@@ -123,8 +123,7 @@ impl Connection {
     /// refused.
     async fn until_evictable(&self) {
         loop {
-            // Wait until access control refuses a client. Then check periodically. The connection may stay once any of
-            // its clients is admitted. Until then, it is evicted if the proxy reaches its limit.
+            // After a refusal, check periodically until a client of this connection is admitted.
             self.shared.clients.refused.notified().await;
             loop {
                 sleep(self.proxy.context.timings.rights_pause).await;
@@ -140,7 +139,7 @@ impl Connection {
         }
     }
 
-    /// Counts a new call as open. If a limit forbids the call, the error names that limit.
+    /// If a limit forbids the call, the error names that limit.
     pub(super) fn open_call(self: &Arc<Self>) -> Result<OpenCall, String> {
         self.total_calls.fetch_add(1, Ordering::Relaxed);
         let already_open = self.open_calls.fetch_add(1, Ordering::Relaxed);

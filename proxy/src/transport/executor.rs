@@ -14,7 +14,7 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use tokio::sync::mpsc;
 
-/// The executor given to hyper. Instead of spawning a call's future, it sends the future to `run_with_calls`.
+/// Sends each call's future to `run_with_calls`, instead of spawning it.
 #[derive(Clone)]
 pub struct CallExecutor(mpsc::UnboundedSender<BoxFuture<'static, ()>>);
 
@@ -25,7 +25,7 @@ impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for CallExe
     }
 }
 
-/// Runs a connection together with its calls. The calls that are still open at its end are dropped.
+/// Runs a connection together with its calls. Calls that are still open when the connection ends are dropped.
 pub async fn run_with_calls<C: Future>(
     make_connection: impl FnOnce(CallExecutor) -> C,
 ) -> C::Output {

@@ -23,8 +23,8 @@ use crate::wire::memory::CONNECTION_BYTES;
 pub(super) async fn serve(connection: &Arc<Connection>, mut stream: Peeked) {
     let context = &connection.proxy.context;
     let read_timeout = context.timings.request_read_timeout;
-    // hyper refuses a malformed request without giving a reason. The stream withholds that refusal, so that a better
-    // one can be written below.
+    // hyper refuses a malformed request without a reason. Withhold that refusal, so that a better one can be written
+    // below.
     stream.correction = Correction::WithholdEmptyRefusal;
     let mut serving = http1::Builder::new()
         .timer(TokioTimer::new())
@@ -59,8 +59,8 @@ pub(super) async fn serve(connection: &Arc<Connection>, mut stream: Peeked) {
         if let Some(refusal) = refusal {
             write_last(&mut stream, count(connection, refusal)).await?;
         }
-        // Many clients read the answer only after they have written the whole request. So read and discard the rest of
-        // the request. Closing a socket with unread bytes would reset it, and the client would not learn why an
+        // Read and discard the rest of the request, because many clients read the answer only after they have written
+        // everything. Closing a socket with unread bytes would reset it, and the client would not learn why an
         // oversized request was refused.
         tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
     };
@@ -68,7 +68,6 @@ pub(super) async fn serve(connection: &Arc<Connection>, mut stream: Peeked) {
     context.stopping.run_until_cancelled(closing).await;
 }
 
-/// Explains why the request line and the headers could not be read.
 fn explain(failure: &hyper::Error, read_timeout: Duration) -> Error {
     if failure.is_timeout() {
         let message = format!(

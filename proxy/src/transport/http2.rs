@@ -43,8 +43,8 @@ pub(super) async fn serve(connection: &Arc<Connection>, mut stream: Peeked) {
             .keep_alive_timeout(context.timings.ping)
             .auto_date_header(false)
             .max_concurrent_streams((context.config.grpc.max_streams + SURPLUS_STREAMS) as u32)
-            // A consumer that shuts down resets all its streams at once. hyper must not take that for an attack with a
-            // flood of resets.
+            // A consumer that shuts down resets all its streams at once. hyper must not mistake that for a reset flood
+            // attack.
             .max_pending_accept_reset_streams(context.config.grpc.max_streams)
             .serve_connection(TokioIo::new(stream), service);
         connection.supervise(serving, http2::Connection::graceful_shutdown)

@@ -1,5 +1,5 @@
-//! A connection whose first bytes were read to detect its protocol. This wrapper delivers those bytes again. It also
-//! corrects two behaviours of hyper that no setting changes.
+//! A stream wrapper that replays the bytes that were read to detect the protocol. It also corrects two behaviours of
+//! hyper that no setting changes.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -28,8 +28,9 @@ pub(super) enum Correction {
 }
 
 impl Peeked {
-    /// Whether `bytes` are hyper's own, empty refusal, which has the header `content-length: 0`. The proxy's answers
-    /// never match, because all have a body. A JSON body cannot imitate that header, because it has no raw `\r\n`.
+    /// Whether to withhold `bytes` as hyper's own refusal, which is recognised by the header `content-length: 0`. The
+    /// proxy's answers never match, because all have a body. A JSON body cannot imitate that header, because it has no
+    /// raw `\r\n`.
     fn withholds(&mut self, bytes: &[u8]) -> bool {
         let withholds = matches!(self.correction, Correction::WithholdEmptyRefusal)
             && bytes.starts_with(b"HTTP/1.1 4")

@@ -27,7 +27,7 @@ pub(super) fn answer(
         match answer.response.status() {
             StatusCode::OK if is_post => connection.admit_http(),
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
-                // Tells the connection's task, which may then close it if the proxy is at its connection limit.
+                // Notify the connection's task, which may evict the connection if the proxy is at its connection limit.
                 connection.shared.clients.refused.notify_one();
             }
             _ => {}

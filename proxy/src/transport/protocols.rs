@@ -19,7 +19,7 @@ use crate::transport::port::ProxyState;
 use crate::transport::{balancer_check, http1, http2};
 use crate::wire::memory::CONNECTION_BYTES;
 
-/// A remoting frame begins with its 4-byte big-endian length, which is below 2^24, so its first byte is 0.
+/// A remoting frame begins with its 4-byte big-endian length. The length is below 2^24, so the first byte is 0.
 const REMOTING_FIRST_BYTE: u8 = 0;
 
 enum Protocol {
@@ -54,7 +54,7 @@ pub(super) async fn serve(
         tracing::warn!(%peer, "{}", proxy.connection_limit_message());
     }
     let opening = timeout(context.timings.handshake, open(&proxy, socket));
-    // The four layers of `Some(Ok(Ok(Some(..))))` mean: the proxy is not stopping, the handshake did not time out,
+    // `Some(Ok(Ok(Some(..))))` means, from the outside in: the proxy is not stopping, the handshake did not time out,
     // there was no I/O error, and the peer has sent data.
     let peeked = match context.stopping.run_until_cancelled(opening).await {
         Some(Ok(Ok(Some(peeked)))) => peeked,
@@ -70,8 +70,7 @@ pub(super) async fn serve(
     }
 }
 
-/// Does the TLS handshake, and reads the bytes that identify the protocol. Returns `None` for a load balancer's health
-/// check, or if the peer closes before it sends those bytes.
+/// Returns `None` for a load balancer's health check, or if the peer closes before its protocol is known.
 async fn open(proxy: &ProxyState, socket: TcpStream) -> io::Result<Option<Peeked>> {
     socket.set_nodelay(true)?;
     let mut start = [0; balancer_check::REQUEST_START.len()];

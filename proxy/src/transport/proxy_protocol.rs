@@ -1,5 +1,5 @@
-//! Reads versions 1 (text) and 2 (binary) of HAProxy's PROXY protocol, a header with which a load balancer passes on
-//! the address of a connection's client (<https://www.haproxy.org/download/2.6/doc/proxy-protocol.txt>).
+//! Reads versions 1 (text) and 2 (binary) of HAProxy's PROXY protocol, with which a load balancer passes on a client's
+//! address (<https://www.haproxy.org/download/2.6/doc/proxy-protocol.txt>).
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -17,7 +17,7 @@ const V2_COMMAND_PROXY: u8 = 0x21;
 const V2_FAMILY_TCP4: u8 = 0x11;
 const V2_FAMILY_TCP6: u8 = 0x21;
 
-/// Returns the client's address. `None` if the connection ends or stays silent, as when somebody only probes the port.
+/// Returns `None` if the connection ends or stays silent, as in a port probe.
 ///
 /// A peer in `balancers` must send the header, and any other peer must not. If the header were optional, a client could
 /// forge its address by sending a header through a balancer that adds none.

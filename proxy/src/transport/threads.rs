@@ -20,7 +20,7 @@ pub(super) struct ConnectionThreads {
 
 struct Thread {
     runtime: Handle,
-    /// Each connection of this thread holds a clone, so the reference count tells how many connections the thread has.
+    /// Each connection of this thread holds a clone, so the reference count gives the number of connections.
     connection_token: Arc<()>,
     /// Dropping this sender stops the thread.
     _stop_tx: oneshot::Sender<()>,
@@ -30,8 +30,8 @@ impl Thread {
     fn start() -> io::Result<Self> {
         let (stop_tx, stop_rx) = oneshot::channel();
         let (handle_tx, handle_rx) = std::sync::mpsc::channel();
-        // Build the runtime on the new thread. If it were built here and the thread failed to start, it would be
-        // dropped in the caller's async context, where tokio panics.
+        // Build the runtime on the new thread. Otherwise, if the thread failed to start, the runtime would be dropped
+        // in the caller's async context, which makes tokio panic.
         let run = move || match Builder::new_current_thread().enable_all().build() {
             Ok(runtime) => {
                 let _ = handle_tx.send(Ok(runtime.handle().clone()));

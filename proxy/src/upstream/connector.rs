@@ -22,9 +22,9 @@ pub(crate) struct Connector {
     outbox: SharedOutbox,
 }
 
-/// Wraps the dialer of in-process brokers. Dialing starts the broker's end of the connection on the dialing thread's
-/// runtime. A broker's handlers may block, so they must stay off the proxy's connection threads. The wrapper therefore
-/// always dials within the runtime that was current when the wrapper was created.
+/// Wraps the dialer of in-process brokers, so that it always dials within the runtime that is current now. Dialing
+/// starts the broker's end of the connection on the current runtime. That must not be one of the proxy's connection
+/// threads, because a broker's handlers may block.
 fn in_current_runtime(dial: Dialer) -> Dialer {
     let runtime = Handle::current();
     Arc::new(move |address| {

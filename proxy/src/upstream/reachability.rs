@@ -52,8 +52,8 @@ impl Reachability {
         matches!(outage, Outage::NoBrokerAnswers(_)).then(|| outage.to_string())
     }
 
-    /// Describes a partial outage: a master of the proxy's cluster is unreachable, while another master answers. All
-    /// masters of that cluster are probed, because a proxy that runs inside a broker may reach only that broker.
+    /// Describes a master of the proxy's cluster that is unreachable while another master answers. All masters of the
+    /// cluster are probed, because a proxy that runs inside a broker may reach only that broker.
     pub(crate) fn partial_outage(&self) -> Option<String> {
         self.partial_outage.lock().clone()
     }
@@ -104,9 +104,8 @@ impl Reachability {
     }
 }
 
-/// Whether to log `outage`. It is logged if the proxy was healthy before, or if the outage has just become
-/// `NoBrokerAnswers`. Missing name servers or masters at startup are thus not logged, since a proxy may start before
-/// its cluster.
+/// Warns if the proxy was healthy before, or if the outage has just become `NoBrokerAnswers`. Missing name servers or
+/// masters are therefore not logged at startup, since a proxy may start before its cluster.
 fn should_warn(outage: &Outage, before: Option<&Outage>) -> bool {
     match before {
         None => true,

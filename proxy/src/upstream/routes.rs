@@ -1,8 +1,7 @@
 //! The proxy's cache of routes, and its list of suspect brokers.
 //!
-//! An ordered (FIFO) message's queue is chosen by hashing its message group over the route's queues. A set that is down
-//! therefore stays in the route for a while: dropping it would move message groups to other queues, and break their
-//! order.
+//! A FIFO message's queue is chosen by hashing its message group over the route's queues. A set that is down therefore
+//! stays in the route for a while: dropping it would move message groups to other queues, and break their order.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -102,8 +101,8 @@ impl Route {
 
 #[derive(Default)]
 struct CachedTopic {
-    /// The route and its `last_used` time. That time is approximate: it advances only when a call asks for a fetch.
-    /// `maintain` evicts a route that has been unused for `route_retention`.
+    /// The route and its `last_used` time. That time is approximate, because it advances only when a call asks for a
+    /// fetch.
     cached: Mutex<Option<(Arc<Route>, Instant)>>,
     /// Locked during a fetch. After a success, it holds the time at which that fetch began. After a failure, it holds
     /// the time of the failure and the error.
@@ -114,7 +113,7 @@ pub(crate) struct Routes {
     client: Client,
     timings: Timings,
     name_servers: Vec<String>,
-    /// The setting `rocketMQClusterName`: the cluster to which this proxy belongs.
+    /// The setting `rocketMQClusterName`.
     cluster_name: Option<String>,
     /// The index of the name server to ask first: normally the one that answered last.
     preferred_name_server: AtomicUsize,
@@ -144,7 +143,7 @@ impl Routes {
         })
     }
 
-    /// The cached route of a topic. If it is old, also starts a refresh in the background.
+    /// If the route is old, also starts a refresh in the background.
     pub(crate) fn cached(self: &Arc<Self>, name: &str) -> Option<Arc<Route>> {
         let topic = self.topics.read().get(name)?.clone();
         let mut cached = topic.cached.lock();
@@ -162,8 +161,8 @@ impl Routes {
         tokio::spawn(async move { routes.fetch(&name, routes.timings.shared_fetch).await });
     }
 
-    /// Fetches the route, unless it is cached and the last attempt to fetch it is younger than `max_age`. Falls back to
-    /// the cached route if no name server answers.
+    /// Fetches the route, unless it is cached and the last attempt was less than `max_age` ago. Falls back to the
+    /// cached route if no name server answers.
     pub(crate) async fn fetch(&self, name: &str, max_age: Duration) -> Result<Arc<Route>> {
         let topic = self
             .topics
@@ -216,7 +215,7 @@ impl Routes {
         let last_used = cached
             .as_ref()
             .map_or(fetch_began, |(_, last_used)| *last_used);
-        // An empty route means that the topic does not exist, which is not cached.
+        // An empty route means that the topic does not exist. That result is not cached.
         *cached = (!route.brokers.is_empty()).then(|| (route.clone(), last_used));
         Ok(route)
     }
@@ -226,13 +225,13 @@ impl Routes {
     }
 
     async fn fetch_registered_route(&self, topic: &str) -> Result<Route> {
-        // Also ask for the sets that are down, which name servers know only for ordered topics in the catalog. A proxy
-        // that starts during an outage must map message groups to the same queues as the other proxies.
+        // Also ask for the sets that are down, because a proxy that starts during an outage must map message groups to
+        // the same queues as the other proxies. Name servers know these sets only for ordered topics in the catalog.
         let mut request = Command::request(request::GET_ROUTEINFO_BY_TOPIC)
             .with_ext("topic", topic)
             .with_ext(WITH_ABSENT_SETS, "true");
-        // A set may advertise a load balancer in place of its master. Name servers give the master's own address, which
-        // the proxy needs, only to Rust clients.
+        // A set may advertise a load balancer in place of its master. The proxy needs the master's own address, which
+        // name servers give only to Rust clients.
         request.language = minimq_protocol::Language::Rust;
         let answer = self.call_name_server(request).await?;
         match answer.code {
@@ -243,8 +242,8 @@ impl Routes {
         }
     }
 
-    /// Fetches the route. A broker set of the previous route `last` is added if it is missing only because its master
-    /// is down. Such a set stays for `route_retention`.
+    /// Fetches the route, and adds each set of the previous route `last` that is missing only because its master is
+    /// down. Such a set stays for `route_retention`.
     async fn fetch_merged_route(&self, topic: &str, last: Option<&Route>) -> Result<Route> {
         let mut route = self.fetch_registered_route(topic).await?;
         let previous_sets = last.map_or(&[][..], |last| &last.brokers);
@@ -252,9 +251,9 @@ impl Routes {
             .iter()
             .any(|broker| route.broker(&broker.name).is_none())
         {
-            // A set has disappeared from the route. If its master is up according to the cluster info, the topic was
-            // deleted there; otherwise the set is down, and is kept. The route is fetched again after the cluster info,
-            // so that a master that has just come back is not mistaken for a deletion.
+            // A set has disappeared from the route. If the cluster info lists its master, the topic was deleted there.
+            // Otherwise the set is down, and is kept. Fetch the route again after the cluster info, so that a master
+            // that has just come back is not mistaken for a deletion.
             let cluster = self.fetch_cluster_info().await?.broker_addr_table;
             route = self.fetch_registered_route(topic).await?;
             let absent = previous_sets.iter().filter(|broker| {
@@ -345,7 +344,8 @@ impl Routes {
     }
 
     /// The masters on which to auto-create a topic. `template` is the route of `AUTO_CREATE_TOPIC`, which lists the
-    /// sets that allow this. Only one cluster is used: the configured one, or else one on which all proxies agree.
+    /// sets that allow this. Only one cluster is used. If none is configured, the choice is deterministic, so that all
+    /// proxies agree.
     pub(crate) fn masters_for_new_topic(&self, template: &Route) -> Vec<Arc<str>> {
         let clusters = template.brokers.iter().map(|broker| &broker.cluster);
         let first = clusters.min_by_key(|name| (*name != DEFAULT_CLUSTER, *name));
@@ -365,8 +365,8 @@ impl Routes {
         let mut last_error = String::new();
         for at in (first..first + count).map(|step| step % count) {
             let addr = &self.name_servers[at];
-            // Move `preferred_name_server` on before the call. If this name server hangs and the caller is cancelled,
-            // the next caller then starts with another one.
+            // Advance `preferred_name_server` before the call, so that the next caller starts with another name server
+            // if this one hangs and this caller is cancelled.
             self.preferred_name_server
                 .store((at + 1) % count, Ordering::Relaxed);
             match self.client.call(addr, request.clone(), timeout).await {

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use http::{HeaderMap, HeaderValue};
 
-/// The headers that the proxy reads. Extracting them in one pass is cheaper than looking each up, and lets the
-/// `HeaderMap` be freed before a long-running call starts to wait.
+/// Extracting the headers in one pass is cheaper than looking each up, and lets the `HeaderMap` be freed before a
+/// long-running call starts to wait.
 #[derive(Clone, Default)]
 pub(crate) struct Headers {
     pub(crate) client_id: Header,
@@ -72,7 +72,7 @@ pub(crate) fn parse_credential(authorization: &str) -> Option<(&str, &str)> {
     Some((key, part("Signature").unwrap_or_default()))
 }
 
-/// Reads `grpc-timeout`: a number and its unit.
+/// Parses the value of `grpc-timeout`.
 pub(crate) fn parse_timeout(text: &str) -> Option<Duration> {
     let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
     let unit = match unit {

@@ -11,14 +11,14 @@ use crate::wire::status::{Refusal, Result, code};
 /// for one open call.
 pub(crate) const CONNECTION_BYTES: usize = 64 << 10;
 pub(crate) const CALL_BYTES: usize = 8 << 10;
-/// A drop in load must be at least this large for free memory to be returned.
+/// Free memory is returned only after the load has dropped by at least this much.
 const MIN_RELEASE_BYTES: usize = 1 << 20;
 /// The estimated memory of a subscription or a producer's topic, without its strings.
 const SUBSCRIPTION_BYTES: usize = 256;
 /// Each subscription is in memory three times: once in the client's session, and twice in the task that watches the
 /// client's access rights.
 const SUBSCRIPTION_COPIES: usize = 3;
-/// The subscriptions of one client may take `MemoryBudget::limit` divided by this number, which leaves room for other
+/// One client's subscriptions may take `MemoryBudget::limit` divided by this number, which leaves room for other
 /// clients.
 const CLIENT_SHARE_DIVISOR: u64 = 4;
 
