@@ -61,7 +61,8 @@ fn ipv4_first(found: impl Iterator<Item = SocketAddr>) -> Option<SocketAddr> {
     found.map(canonical_addr).min_by_key(SocketAddr::is_ipv6)
 }
 
-/// A dual-stack socket reports an IPv4 peer as, for example, `::ffff:10.0.0.9`. This converts that to plain IPv4.
+/// Converts an IPv4-mapped address such as `::ffff:10.0.0.9` to plain IPv4. A dual-stack socket reports IPv4 peers in
+/// the mapped form.
 pub(crate) fn canonical_addr(addr: SocketAddr) -> SocketAddr {
     SocketAddr::new(addr.ip().to_canonical(), addr.port())
 }

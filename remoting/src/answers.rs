@@ -191,7 +191,7 @@ impl Drop for Responder {
 pub struct DeferredAnswers {
     connection: Connection,
     requests: SmallVec<[RequestId; 4]>,
-    /// The number of requests that `promise` has announced, and whose answers are not prepared yet.
+    /// The number of answers that `promise` has announced, but that are not prepared yet.
     promised: usize,
     /// For the latency metrics: the answers' codes, run-length encoded as (code, count).
     codes: SmallVec<[(i32, u64); 1]>,
@@ -307,8 +307,7 @@ impl Drop for DeferredAnswers {
     }
 }
 
-/// Encodes an answer into `frames`. If it exceeds the frame limit, encodes an error instead. A one-way request gets
-/// nothing.
+/// Encodes an error instead if the answer exceeds the frame limit. A one-way request gets nothing.
 fn push_command(
     frames: &mut FrameBuffer,
     connection: &Connection,

@@ -50,6 +50,5 @@ impl Budget {
 #[derive(Debug)]
 pub(crate) struct Budgets {
     pub(crate) partial_frames: Budget,
-    /// For frames that wait to be written.
     pub(crate) queued: Budget,
 }

@@ -5,8 +5,7 @@ use std::cell::RefCell;
 
 use bytes::BytesMut;
 
-/// For each size class: (buffer size in bytes, maximum number of pooled buffers per thread). A class is an index into
-/// this array.
+/// For each size class: (buffer size in bytes, maximum number of pooled buffers per thread).
 const CLASSES: [(usize, usize); 3] = [(8 << 10, 32), (64 << 10, 8), (256 << 10, 4)];
 
 pub(crate) const SMALLEST_CLASS: usize = 0;
@@ -37,8 +36,8 @@ pub(crate) fn take(class: usize) -> BytesMut {
         .unwrap_or_else(|| BytesMut::with_capacity(CLASSES[class].0))
 }
 
-/// Returns a buffer to the pool. The buffer is freed instead if frames that were split from it are still in use, if it
-/// fits no class, or if the pool is full.
+/// Frees the buffer instead of pooling it if frames that were split from it are still in use, if it fits no class, or
+/// if the pool is full.
 pub(crate) fn recycle(mut buffer: BytesMut) {
     buffer.clear();
     if buffer.capacity() > 2 * CLASSES[LARGEST_CLASS].0 {

@@ -5,10 +5,10 @@
 //! The connection has one timer, set to the earliest deadline. When the timer fires, all waiting calls are scanned for
 //! the next deadline.
 //!
-//! This module also detects a dead peer. Silence alone does not prove that a peer is dead, since the peer may have
-//! nothing to answer yet. Nor does a timeout, since one request may just be slow. So a peer is dead only if a call has
-//! timed out and nothing at all has arrived for the *dead-peer timeout*. Idle time does not count: if the last bytes
-//! came at 0 s and the next call began at 60 s, the silence is measured from 60 s.
+//! This module also detects a dead peer. Silence alone proves nothing, since the peer may have nothing to answer yet.
+//! Nor does a timeout, since one request may just be slow. So a peer is dead only if a call has timed out and nothing
+//! at all has arrived for the dead-peer timeout. Idle time does not count: if the last bytes came at 0 s and the next
+//! call began at 60 s, the silence is measured from 60 s.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::task::{Context, Poll, Waker};
@@ -30,7 +30,7 @@ const MAX_IDLE_SLOTS: usize = 4096;
 
 pub(crate) type Outcome = Result<Box<Command>, CallError>;
 
-/// A call that waits, or that has ended while its caller has not yet fetched the outcome.
+/// A call that waits for its answer, or whose outcome the caller has not fetched yet.
 struct Call {
     opaque: i32,
     waker: Option<Waker>,
@@ -55,8 +55,8 @@ struct Table {
     /// Calls without an outcome.
     waiting: usize,
     last_opaque: i32,
-    /// When the wait for the peer began. A new call resets it if bytes have arrived since. This time and `silent_since`
-    /// are microseconds after `Calls::base`.
+    /// When the first call after the last received bytes began. This time and `silent_since` are microseconds after
+    /// `Calls::base`.
     unanswered_since: u64,
     /// The start of the silence that counts towards the dead-peer timeout. `None` until a call times out.
     silent_since: Option<u64>,
@@ -83,7 +83,7 @@ impl Table {
     /// Returns an opaque whose slot is free. Doubles the table when half of it is occupied.
     fn free_opaque(&mut self) -> i32 {
         if self.occupied * 2 >= self.slots.len() {
-            // Opaques with different low bits still differ when one more bit counts, so rehashing causes no collisions.
+            // Rehashing causes no collisions: opaques whose low bits differ still differ when one more bit is used.
             let new_len = (self.slots.len() * 2).max(INITIAL_SLOTS);
             let old = std::mem::replace(
                 &mut self.slots,
@@ -213,8 +213,7 @@ impl Calls {
         self.table.lock().next_opaque()
     }
 
-    /// Takes the outcome of a call. If the call still waits, its caller is woken when it ends. `None` means that there
-    /// is no such call.
+    /// `None` means that there is no such call.
     pub(crate) fn poll(&self, opaque: i32, cx: &Context<'_>) -> Poll<Option<Outcome>> {
         let mut table = self.table.lock();
         match table.slot_mut(opaque) {
@@ -234,7 +233,7 @@ impl Calls {
     }
 
     pub(crate) fn forget(&self, opaque: i32) {
-        // The call holds a waker, so it is dropped only after the lock is released. `poll` gives the reason.
+        // Drop the call only after the lock is released, because it holds a waker. See `poll` for the reason.
         let _call = {
             let mut table = self.table.lock();
             let call = table.take(opaque);

@@ -1,5 +1,5 @@
-//! Validates gRPC messages and converts them to the broker's format, and converts stored records back to gRPC messages.
-//! SDKs and classic clients can therefore read each other's messages.
+//! Validates gRPC messages, and converts between them and the broker's format, so that SDKs and classic clients can
+//! read each other's messages.
 
 use std::borrow::Cow;
 use std::io::Read;
@@ -24,13 +24,12 @@ use crate::wire::{
 const BORN_HOST: &str = "__BORNHOST";
 const BORN_TIMESTAMP: &str = "BORN_TIMESTAMP";
 const TRACE_CONTEXT: &str = "TRACE_CONTEXT";
-/// A stored property cannot have an empty value. The names of empty user properties are listed in this property
-/// instead.
+/// Lists the names of the user properties whose values are empty, because a stored property cannot have an empty value.
 const EMPTY_PROPERTIES: &str = "__EMPTY_PROPERTIES";
 /// Separates the names in `EMPTY_PROPERTIES`. It cannot occur in a name, since control characters are refused.
 const NAME_LIST_SEPARATOR: &str = "\t";
-/// Reserved property names besides those of RocketMQ 4.x and timers. Some of these are reserved by RocketMQ 5.5, and
-/// the rest store fields of the gRPC message.
+/// Reserved property names besides those of RocketMQ 4.x and timers. RocketMQ 5.5 reserves some of them, and the rest
+/// store fields of the gRPC message.
 const RESERVED: [&str; 19] = [
     EMPTY_PROPERTIES,
     BORN_HOST,
@@ -71,7 +70,7 @@ fn is_reserved(name: &str) -> bool {
     property::RESERVED.contains(&name) || RESERVED.contains(&name) || timer::is_timer_property(name)
 }
 
-/// A message that has passed the checks, in the form of a remoting send.
+/// A message in the form of a remoting send.
 pub(crate) struct ValidatedMessage {
     pub(crate) id: String,
     pub(crate) message_type: i32,
@@ -90,8 +89,7 @@ fn require(holds: bool, code: i32, reason: &str) -> Result<()> {
     }
 }
 
-/// Whether the text can be the value of a property. Control characters are refused, because the stored form uses them
-/// as separators.
+/// Control characters are refused, because stored properties use them as separators.
 fn is_valid_property_text(text: &str) -> bool {
     !name::is_blank(text) && !text.contains(char::is_control)
 }
@@ -100,8 +98,7 @@ fn non_empty(text: &Option<String>) -> Option<&str> {
     text.as_deref().filter(|text| !text.is_empty())
 }
 
-/// Decodes a protobuf message. Fields other than the body take far more memory decoded than encoded, so their size is
-/// checked before decoding.
+/// Fields other than the body take far more memory decoded than encoded, so their size is checked before decoding.
 pub(crate) fn decode(encoded: Bytes) -> Result<Message> {
     let non_body_fields = || fields(&encoded).filter(|(number, _)| *number != BODY_FIELD);
     require(
@@ -113,8 +110,8 @@ pub(crate) fn decode(encoded: Bytes) -> Result<Message> {
     prost::Message::decode(encoded).map_err(malformed_request)
 }
 
-/// Validates a message and converts it for a send. `charge` already covers the encoded bytes. This function adds the
-/// converted message's size, and the body's growth by decompression.
+/// `charge` already covers the encoded bytes. This function adds the size of a `ValidatedMessage`, and the body's
+/// growth by decompression.
 pub(crate) fn validate(
     topic: &str,
     message: Message,
@@ -318,8 +315,7 @@ fn check_properties(user: &[Property], system: &SystemProperties) -> Result<()> 
     )
 }
 
-/// The type of a message. Only `TRANSACTION` is taken from the declared type. The other types follow from the fields
-/// that are set.
+/// Only `TRANSACTION` is taken from the declared type. The other types follow from the fields that are set.
 fn validated_message_type(system: &SystemProperties) -> Result<i32> {
     require(
         matches!(
@@ -371,8 +367,7 @@ impl HostTextCache {
     }
 }
 
-/// Converts a stored record to a gRPC message of `topic`. The body is decompressed, because no compression suits all
-/// SDKs.
+/// The body is decompressed, because no compression suits all SDKs.
 pub(crate) fn from_record(
     record: &MessageView,
     topic: &Option<Resource>,
@@ -464,7 +459,7 @@ pub(crate) fn from_record(
 }
 
 /// Restores the empty-valued properties named in `list`. Skips names that are invalid or already have a value, because
-/// a remoting client may have written the list or set a value since.
+/// a remoting client may have written the list itself, or set a value later.
 fn add_empty_properties(list: &str, properties: &mut Vec<Property>) {
     for key in list.split(NAME_LIST_SEPARATOR).take(MAX_PROPERTIES) {
         if is_valid_property_text(key)

@@ -253,8 +253,8 @@ messages! {
         client_type: i32 = "2" [int32];
     }
     SendMessageRequest {
-        /// Each element is an encoded [`Message`]. Decoding is deferred so that their number can be checked first: an
-        /// empty message takes 2 bytes on the wire, but 600 in memory.
+        /// Each element is an encoded [`Message`]. Decoding is deferred so that the number of messages can be checked
+        /// first: an empty message takes 2 bytes on the wire, but 600 in memory.
         messages: Vec<Bytes> = "1" [bytes = "bytes", repeated];
     }
     SendResult {

@@ -65,7 +65,7 @@ impl RequestReader {
         }
     }
 
-    /// Reads the next message. Not cancel-safe: dropping the future loses a partly read message.
+    /// Not cancel-safe: dropping the future loses a partly read message.
     pub(crate) async fn next(
         &mut self,
         memory: &MemoryBudget,
@@ -147,8 +147,8 @@ impl RequestReader {
     }
 }
 
-/// Yields (field number, encoded length) of each protobuf field, up to the first malformed one. Lets callers limit
-/// repeated fields before decoding them: an empty item takes 2 bytes encoded, but dozens in memory.
+/// Yields (field number, encoded length) of each protobuf field, up to the first malformed one. Callers use this to
+/// limit repeated fields before decoding them, because an empty item takes 2 bytes encoded, but dozens in memory.
 pub(crate) fn fields(mut encoded: &[u8]) -> impl Iterator<Item = (u32, usize)> {
     std::iter::from_fn(move || {
         let before = encoded.len();

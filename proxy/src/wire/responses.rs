@@ -20,7 +20,7 @@ const CONNECTION_SHARE_DIVISOR: u64 = 4;
 /// A call's first response is exempt from the memory limit up to this size, because the call itself already takes more
 /// memory.
 const SMALL_RESPONSE_BYTES: usize = 4 << 10;
-/// The length of gRPC's message prefix: a compression flag and a 32-bit length.
+/// A compression flag and a 32-bit length.
 const PREFIX_LEN: usize = 5;
 
 pub(crate) enum Frames {
@@ -61,7 +61,7 @@ impl AsRef<[u8]> for UnsentResponse {
     }
 }
 
-/// Appends a message with gRPC's 5-byte prefix.
+/// Appends a message with its gRPC prefix.
 pub(crate) fn append(message: &impl Message, out: &mut Vec<u8>) {
     let len = message.encoded_len();
     out.reserve(PREFIX_LEN + len);
@@ -108,8 +108,7 @@ impl Responses {
         })
     }
 
-    /// Whether both the proxy and this connection are below their limits. The next response's size is deliberately
-    /// ignored, so that no message is too large to ever be delivered.
+    /// The next response's size is deliberately ignored, so that even the largest message can be delivered.
     pub(crate) fn has_room(&self) -> bool {
         (self.proxy_bytes.get() as u64) < self.limit
             && (self.connection_bytes.get() as u64) < self.limit / CONNECTION_SHARE_DIVISOR

@@ -49,8 +49,8 @@ pub mod code {
     pub const SLAVE_PERSISTENCE_TIMEOUT: i32 = 50402;
 }
 
-/// Error texts are truncated to this length. Their size must be bounded, because they may quote the request, and are
-/// sent even to a client that has used up its memory budget in the proxy.
+/// Error texts are truncated to this length, because they may quote the request, and are sent even to a client that has
+/// used up its memory budget.
 const MAX_REASON_BYTES: usize = 2048;
 
 /// The prefix of a broker's error text when its access control refuses a request.
@@ -119,8 +119,8 @@ impl Refusal {
                 _,
             ) => true,
             (_, Some(kind)) => kind == RefusalKind::StoreFailed,
-            // A broker may answer with these two codes after it has stored the messages but could not confirm them. The
-            // exception is a refusal by access control: it has the code `SYSTEM_ERROR`, but nothing is stored.
+            // A broker may answer with these two codes after it has stored the messages but could not confirm them.
+            // Access control also refuses with `SYSTEM_ERROR`, but then nothing is stored.
             (Some(response::SYSTEM_ERROR | response::SYSTEM_BUSY), None) => {
                 self.code != code::UNAUTHORIZED
             }
@@ -165,7 +165,6 @@ impl From<CallError> for Refusal {
     }
 }
 
-/// Returns a successful answer unchanged, and converts any other to a `Refusal`.
 pub(crate) fn check_answer(answer: Command) -> Result<Command> {
     let remark = answer.remark();
     let (code, retry) = match answer.code {
