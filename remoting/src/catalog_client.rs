@@ -118,8 +118,7 @@ impl CatalogClient {
         }
     }
 
-    /// Sets whether the brokers use access control, in which case the name servers that hold the catalog must use it
-    /// too.
+    /// Sets whether the brokers use access control. If they do, the name servers that hold the catalog must use it too.
     #[must_use]
     pub fn needs_access_control(mut self, needs: bool) -> Self {
         self.needs_access_control = needs;
@@ -172,8 +171,8 @@ impl CatalogClient {
         .await
     }
 
-    /// Uploads a whole new catalog as a draft, split into as many requests as its size needs. It takes effect with
-    /// `publish`. `version` is the new catalog's version. `replaces` is the version of the existing catalog, if any.
+    /// Uploads a whole new catalog as a draft, in as many requests as its size needs. The draft takes effect with
+    /// `publish`. `version` is the new catalog's version, and `replaces` is that of the existing catalog, if any.
     ///
     /// # Errors
     /// [`Refusal`].
@@ -381,7 +380,6 @@ impl CatalogClient {
                  later) with enableControllerInNamesrv=true"
             );
         }
-        // This server may no longer be the leader, so forget it.
         if [Reason::NoLeader, Reason::Unsupported, Reason::Uncertain].contains(&refusal.reason) {
             self.leader
                 .lock()

@@ -34,11 +34,10 @@ pub struct ClientConfig {
     /// The backoff after a failed attempt to connect. It doubles after each further failure.
     pub backoff_min: Duration,
     pub backoff_max: Duration,
-    /// The dead-peer timeout: the connection is closed once a call has timed out and the peer has sent nothing for this
-    /// long. Idle time does not count. Must exceed a broker's long-poll time, and the longest time for which a broker
-    /// may be busy.
+    /// The dead-peer timeout. Idle time does not count towards it. It must exceed a broker's long-poll time, and the
+    /// longest time for which a broker may be busy.
     pub silence: Duration,
-    /// Encoding of all requests; `None`: each request states its own.
+    /// The encoding of all requests. With `None`, each request states its own.
     pub serialize: Option<SerializeType>,
     pub tls: ClientTls,
     pub signer: Option<Arc<dyn RequestSigner>>,
@@ -73,8 +72,7 @@ struct Inner {
     tls_connector: Option<Connector>,
     /// Returns a pipe if the address belongs to a server in this process. Tried before TCP.
     dialer: Option<Dialer>,
-    /// A hook that chooses where to connect for an address, for example to a gateway. `Client::open` calls the hook,
-    /// which calls `Client::dial` to make the connection. Without a hook, `open` calls `dial` itself.
+    /// A hook that chooses where to connect for an address, for example to a gateway.
     opener: OnceLock<Box<dyn Opener>>,
     peers: DashMap<Arc<str>, Arc<Peer>>,
 }
@@ -99,9 +97,9 @@ struct ConnectState {
 #[derive(Default)]
 pub(crate) struct DnsLookups(HashMap<Arc<str>, DnsLookup>);
 
-/// A DNS lookup that may outlive the attempt that started it. It cannot be cancelled and occupies a blocking thread, so
-/// the next attempt waits for it instead of starting another. Otherwise an unresponsive DNS server would use up the
-/// blocking threads, which are also needed for writing files.
+/// A DNS lookup that may outlive the attempt that started it. A lookup cannot be cancelled and occupies a blocking
+/// thread, so the next attempt waits for it instead of starting another. Otherwise an unresponsive DNS server would use
+/// up the blocking threads, which are also needed for writing files.
 #[derive(Default)]
 struct DnsLookup(Option<JoinHandle<(std::io::Result<Vec<SocketAddr>>, Instant)>>);
 
@@ -185,8 +183,8 @@ impl Client {
             Ok(connection) => {
                 let left = deadline.saturating_duration_since(Instant::now());
                 let mut outcome = connection?.call(request, left).await;
-                // Name the caller's whole timeout in the error. After connecting, the request may have had only a small
-                // part of it.
+                // Name the caller's whole timeout in the error, because connecting may have left only a small part of
+                // it for the request.
                 if let Err(CallError::Timeout { timeout: limit, .. }) = &mut outcome {
                     *limit = timeout;
                 }
@@ -203,7 +201,7 @@ impl Client {
         }
     }
 
-    /// Sends a request that has no answer. Connects first if necessary, and returns when the request is queued.
+    /// Sends a one-way request. Connects first if necessary, and returns when the request is queued.
     pub async fn oneway(&self, addr: &str, request: Command) -> Result<(), CallError> {
         let connection = match self.inner.live_connection(addr) {
             Some(connection) => connection,
@@ -217,7 +215,7 @@ impl Client {
         self.inner.live_connection(addr)
     }
 
-    /// Returns the connection to an address, and makes it if there is none.
+    /// Returns the connection to an address, and connects if there is none.
     pub async fn connect(&self, addr: &str) -> Result<Connection, CallError> {
         let peer = self.inner.peer(addr);
         if let Some(connection) = peer.live_connection() {
@@ -275,7 +273,7 @@ impl Client {
         opener.open(addr, attempt).await.map(NewConnection::accept)
     }
 
-    /// Opens a new connection to `addr` directly, without the opener and without the backoff.
+    /// Opens a new connection, bypassing the opener and the backoff.
     pub(crate) async fn dial(
         &self,
         addr: &str,
@@ -378,7 +376,6 @@ impl Inner {
         })
     }
 
-    /// If a server of this process advertises `addr`, returns the address on which that server listens.
     fn listening_address(&self, addr: &str) -> Option<SocketAddr> {
         match self.opener.get() {
             Some(opener) if !opener.uses_local_addresses() => None,
@@ -407,8 +404,8 @@ impl Inner {
             stream.set_nodelay(true)?;
             enable_keepalive(&stream, self.config.silence)?;
             let (peer, local) = (stream.peer_addr()?, stream.local_addr()?);
-            // When nobody listens on a local port, the kernel may choose that port for this side too. The socket is
-            // then connected to itself, and the server that should listen there would find its port taken.
+            // When nobody listens on a local port, the kernel may choose that same port as the source port. The socket
+            // is then connected to itself, and the server that should listen there would find its port taken.
             if peer == local {
                 return Err(std::io::ErrorKind::ConnectionRefused.into());
             }

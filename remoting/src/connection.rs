@@ -49,7 +49,7 @@ pub(crate) struct ConnectionParams {
     pub(crate) limits: Arc<Limits>,
     pub(crate) budgets: Arc<Budgets>,
     pub(crate) request_encoding: RequestEncoding,
-    /// The value of `ClientConfig::silence`, or `None` on the server side, which has no such timeout.
+    /// `ClientConfig::silence`, or `None` on the server side.
     pub(crate) dead_peer_timeout: Option<Duration>,
     pub(crate) signer: Option<Arc<dyn RequestSigner>>,
     pub(crate) latencies: Option<Arc<Latencies>>,
@@ -57,7 +57,7 @@ pub(crate) struct ConnectionParams {
     pub(crate) requires_certificate: bool,
 }
 
-/// The client behind a gateway, as the gateway has reported it (see `introduction.rs`).
+/// The client behind a gateway, as the gateway has reported it.
 pub(crate) struct GatewayClient {
     pub(crate) address: SocketAddr,
     /// Whether this server trusts the gateway that has reported the address.
@@ -75,20 +75,18 @@ pub(crate) struct Shared {
     pub(crate) gateway_client: OnceLock<GatewayClient>,
     /// Lock this before `close_reason`, and never together with `calls`.
     outbox: Mutex<FrameBuffer>,
-    /// The number of bytes in the task's own write buffer. They wait to be written, but are not in the outbox.
+    /// The number of bytes that wait in the task's own write buffer, in addition to those in the outbox.
     pub(crate) unwritten: AtomicUsize,
     pub(crate) waker: AtomicWaker,
     /// Set when the task has new work, so that it is woken only once for several frames.
     pub(crate) notified: AtomicBool,
     in_flight: AtomicUsize,
-    /// Set for a graceful shutdown: the task reads no more requests, and ends when it has written the answers to all of
-    /// them.
+    /// Set for a graceful shutdown: the task reads no more requests, and ends when it has written all answers.
     pub(crate) draining: AtomicBool,
     pub(crate) received_bytes: AtomicU64,
     pub(crate) sent_bytes: AtomicU64,
     /// The number of complete frames received.
     pub(crate) frames: AtomicU64,
-    /// Whether a frame has arrived only in part.
     pub(crate) has_partial_frame: AtomicBool,
     pub(crate) secure: AtomicBool,
     /// The `SerializeType` of the peer's last request.
@@ -138,8 +136,8 @@ impl Connection {
         self.shared.params.latencies.as_ref()
     }
 
-    /// The peer's address. If the peer is a trusted gateway, the address of the client behind it. Access control needs
-    /// both addresses, and must use `internal::source_of` instead.
+    /// The peer's address or, if the peer is a trusted gateway, the address of the client behind it. Access control
+    /// needs both addresses, and must use `internal::source_of` instead.
     pub fn peer(&self) -> SocketAddr {
         match self.shared.gateway_client.get() {
             Some(client) if client.is_trusted => client.address,
@@ -212,8 +210,7 @@ impl Connection {
     }
 
     /// Moves `frames` to the outbox. Fails if the connection would then have more than `limit` unwritten bytes. Also
-    /// fails if the shared budget is used up, unless the frames are `urgent`. Neither limit applies while nothing is
-    /// queued.
+    /// fails if the shared budget is used up, unless the frames are `urgent`.
     pub(crate) fn queue(
         &self,
         frames: &mut FrameBuffer,
@@ -230,8 +227,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Must be called with the outbox locked. A closing task first sets `closing`, and then empties the outbox for the
-    /// last time. The lock thus ensures that no frame is queued after that and left behind.
+    /// Must be called with the outbox locked. A closing task sets `closing` before it empties the outbox for the last
+    /// time, so the lock ensures that no frame is queued afterwards and left behind.
     fn check_capacity(
         &self,
         outbox_bytes: usize,
@@ -270,7 +267,7 @@ impl Connection {
         }
     }
 
-    /// Sends a request that has no answer.
+    /// Sends a one-way request.
     pub fn oneway(&self, mut request: Command) -> Result<(), SendError> {
         request.mark_oneway();
         request.opaque = self.shared.calls.oneway_opaque();
@@ -295,8 +292,8 @@ impl Connection {
         Ok(pending)
     }
 
-    /// As [`start_call`](Self::start_call), but encodes header and body directly into the outbox. The time-out starts
-    /// at `now`. The task of `cx` is woken when the call ends, even if it has not polled the future.
+    /// As [`start_call`](Self::start_call), but encodes the header and body directly into the outbox. The timeout
+    /// starts at `now`. The task of `cx` is woken when the call ends, even if it has not polled the future.
     pub fn start_call_with<'h>(
         &self,
         code: i32,
@@ -443,7 +440,7 @@ impl Connection {
         &self.shared.params.budgets
     }
 
-    /// Whether this side opened the connection; only such connections have a dead-peer timeout.
+    /// Only the side that opened the connection has a dead-peer timeout.
     pub(crate) fn is_client(&self) -> bool {
         self.shared.params.dead_peer_timeout.is_some()
     }
@@ -545,7 +542,7 @@ impl std::fmt::Debug for Connection {
     }
 }
 
-/// A request that has been queued. Resolves to its answer. If it is dropped earlier, the answer is ignored.
+/// A queued request, which resolves to its answer. If the future is dropped before that, the answer is ignored.
 #[must_use = "the answer is lost unless this is awaited"]
 pub struct PendingCall {
     connection: Connection,

@@ -45,8 +45,8 @@ impl Credentials {
     /// Whether the given keys match these credentials. The secret is compared in constant time.
     #[doc(hidden)]
     pub fn are(&self, access_key: &str, secret_key: &str) -> bool {
-        // The secret itself is not stored, so compare signatures: sign a sample (no header fields, and the access key
-        // as the body) with the given secret, and verify it with the stored key.
+        // The secret itself is not stored, so compare signatures: sign a sample with the given secret, and verify the
+        // signature with the stored key.
         let signature = SigningKey::new(secret_key).sign([], access_key.as_bytes());
         let is_same_secret = self.key.verify([], access_key.as_bytes(), &signature);
         is_same_secret && self.access_key == access_key

@@ -36,8 +36,8 @@ pub enum CloseReason {
     /// The peer sent something that is not a frame.
     #[error("bad frame: {0}")]
     BadFrame(#[source] FrameError),
-    /// A large frame began to arrive, but the memory limit for partly received frames, shared by all connections, had
-    /// no room for it.
+    /// A large frame began to arrive, but the memory limit that all connections share for partly received frames had no
+    /// room for it.
     #[error(
         "no room for a frame of {frame_len} bytes: begun frames of all connections already hold the {limit} bytes they \
          may"

@@ -16,7 +16,7 @@ const COPY_BELOW: usize = 2048;
 pub(crate) const MAX_SLICES: usize = 128;
 
 /// When `FrameBuffer::heads` runs out of room, it grows only if it holds at most this many bytes, because growing
-/// copies them. Otherwise a new buffer is started.
+/// copies them.
 const MAX_GROWABLE_LEN: usize = buffer_pool::size_of_class(buffer_pool::SMALLEST_CLASS) / 2;
 const TYPICAL_HEAD_LEN: usize = 768;
 
@@ -143,7 +143,7 @@ impl FrameBuffer {
         }
     }
 
-    /// Moves everything from `other` to the end of this one. Only short pieces are copied.
+    /// Moves all frames of `other` to the end of this buffer. Only short pieces are copied.
     pub fn append(&mut self, other: &mut FrameBuffer) {
         if other.is_empty() {
             return;
@@ -251,8 +251,8 @@ impl FrameBuffer {
     }
 
     /// Returns the buffer to append about `more` bytes to. If the current buffer lacks the room and is too large to
-    /// reallocate cheaply, it is detached, and replaced by one of the pool's next size class. The room is not
-    /// guaranteed: the buffer still grows on demand.
+    /// reallocate cheaply, a pooled buffer of the next size class replaces it. The room is not guaranteed, but the
+    /// buffer grows on demand.
     fn heads_with_room(&mut self, more: usize) -> &mut BytesMut {
         let capacity = self.heads.capacity();
         if capacity == 0 {

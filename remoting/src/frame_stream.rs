@@ -22,8 +22,8 @@ use crate::stream::{SocketOrPipe, Stream, set_reset_on_close};
 pub struct FrameBudget(Arc<Budgets>);
 
 impl FrameBudget {
-    /// `limit` applies separately to unwritten bytes and to partly received frames. For the latter, it is raised to
-    /// at least the maximum size of a frame.
+    /// `limit` applies separately to unwritten bytes and to partly received frames. The limit for partly received
+    /// frames is at least the maximum size of a frame.
     pub fn new(limit: usize) -> Self {
         Self(Arc::new(Budgets {
             partial_frames: Budget::new(limit.max(MAX_FRAME_LEN)),
@@ -82,8 +82,8 @@ impl FrameQueue {
         self.frames.is_empty()
     }
 
-    /// Whether the code that fills this queue has to pause, because the queue is long or the shared budget is used up.
-    /// An empty queue is never congested, so that every stream can make progress.
+    /// Whether the caller must stop adding frames, because the queue is long or the shared budget is used up. An empty
+    /// queue is never congested, so that every stream can make progress.
     pub fn is_congested(&self) -> bool {
         self.frames.len() >= Self::HIGH_WATERMARK
             || !self.is_empty() && self.budgets.queued.is_full()
@@ -170,8 +170,8 @@ impl FrameStream {
         }
     }
 
-    /// Writes the queued frames. After a write error the frames are discarded, and the error is not returned. So the
-    /// caller can still read the peer's last frames, and only then does `poll_frame` report the failure.
+    /// Writes the queued frames. A write error discards them and is not returned, so that the caller can still read the
+    /// peer's last frames. `poll_frame` reports the failure after those frames.
     pub fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         while !self.output.is_empty() {
             let mut slices = [IoSlice::new(&[]); MAX_SLICES];

@@ -1,5 +1,5 @@
-//! Detects a gRPC client that has connected to a port of RocketMQ's remoting protocol by mistake, so that the server
-//! can log the right port. The client's own errors do not reveal the mistake.
+//! Detects a gRPC client that has connected to a remoting port by mistake, so that the server can log the right port.
+//! The client's own errors do not reveal the mistake.
 
 use std::io;
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -43,9 +43,9 @@ pub(crate) async fn is_grpc_client(stream: &TcpStream) -> io::Result<bool> {
     Ok(bytes.starts_with(HTTP2_PREFACE) || offers_http2(&bytes[..len]))
 }
 
-/// Whether a TLS ClientHello offers `h2` in its ALPN extension (RFC 7301). Instead of parsing the message, scans for
-/// the start of that extension, which is three big-endian `u16`s: the type (16), the extension's length, and the length
-/// of the protocol list (2 less). Each name in the list is prefixed with its length.
+/// Whether a TLS ClientHello offers `h2` in its ALPN extension (RFC 7301). This function does not parse the message,
+/// but scans it for the start of the extension. That start is three big-endian `u16`s: the type (16), the extension's
+/// length, and the length of the protocol list (2 less). Each name in the list is prefixed with its length.
 fn offers_http2(client_hello: &[u8]) -> bool {
     (0..client_hello.len()).any(|at| match &client_hello[at..] {
         [0, 16, 0, len, 0, list_len, rest @ ..] if len.checked_sub(2) == Some(*list_len) => {

@@ -57,8 +57,8 @@ impl SharedOutbox {
         self.0.queued.is_full()
     }
 
-    /// Creates a client that uses this budget. As in [`Client::with_requests`], `requests` handles the requests that
-    /// servers send to the client. `dialer` connects to servers in the same process.
+    /// Creates a client that uses this budget. `requests` is as in [`Client::with_requests`], and `dialer` connects to
+    /// servers in the same process.
     ///
     /// # Errors
     /// The TLS settings are wrong.
