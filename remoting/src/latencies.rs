@@ -86,8 +86,7 @@ fn name(table: &[(i32, &'static str)], index: usize) -> &'static str {
 
 impl Default for Latencies {
     fn default() -> Self {
-        // Each table gets one more index for unknown codes. The factor 4 counts the combinations of the two flags,
-        // one-way and long poll.
+        // Each table gets one more index for unknown codes. The factor 4 is for the two flags, one-way and long poll.
         let histogram_count = (request::ALL.len() + 1) * (response::ALL.len() + 1) * 4;
         Self {
             histograms: (0..histogram_count).map(|_| OnceLock::new()).collect(),
@@ -149,7 +148,7 @@ pub(crate) struct LatencyRecorder {
     started_at: Instant,
     /// Code of the request that is answered next.
     pub(crate) request: i32,
-    /// The key and number of the consecutive answers that are not added to their histogram yet.
+    /// The key and number of the consecutive answers that `flush` has not added yet.
     pending: Option<(HistogramKey, u64)>,
 }
 
@@ -204,7 +203,7 @@ impl LatencyRecorder {
     }
 }
 
-/// Records the latency of requests that are answered later than their read, singly or as a batch.
+/// Records the latency of requests that are answered after their read has ended.
 #[derive(Debug)]
 pub(crate) struct DeferredLatency {
     latencies: Option<Arc<Latencies>>,

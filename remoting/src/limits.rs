@@ -22,8 +22,8 @@ pub struct Limits {
     pub pause_bytes: usize,
     /// Bytes of partly received frames, summed over all connections.
     pub begun_bytes_all: usize,
-    /// Bytes that wait to be written, all connections together. Beyond this, a connection that has unwritten bytes is
-    /// not read from, and nothing more is queued on it.
+    /// Bytes that wait to be written, summed over all connections. Beyond this, a connection that has unwritten bytes
+    /// is not read from, and nothing more is queued on it.
     pub outbox_bytes_all: usize,
     /// A connection that neither receives nor sends anything for this long is closed.
     pub idle: Duration,

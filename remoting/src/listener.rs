@@ -10,7 +10,7 @@ use tokio::net::{TcpListener, TcpStream};
 /// A TCP listener that shuts its socket down when dropped.
 ///
 /// While any thread spawns a child process, the child holds a copy of every file descriptor. A socket that is merely
-/// closed during that time keeps listening, so its server could not bind the port again.
+/// closed during that time would keep listening, so its server could not bind the port again.
 #[derive(Debug)]
 pub struct Listener(TcpListener);
 

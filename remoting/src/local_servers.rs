@@ -1,6 +1,6 @@
-//! Maps the addresses that this process's servers advertise to the addresses on which they listen. An advertised
-//! address may work only from outside, as behind NAT. From this machine it may even lead to another server. So clients
-//! in the same process dial the listening socket instead.
+//! Maps the addresses that this process's servers advertise to the addresses on which they listen. Clients in the same
+//! process dial the listening address, because an advertised one may work only from outside, as behind NAT. From this
+//! machine it may even lead to another server.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Weak};
@@ -22,8 +22,8 @@ impl LocalServer {
     /// Registers a listening socket. `is_advertised` tests whether an address is one that the server advertises.
     ///
     /// A server with access control passes its advertised IP address as `acl_ip`. If the socket listens on all
-    /// addresses, local clients dial `acl_ip` if this machine has it, and otherwise loopback. Loopback comes last
-    /// because access rules may grant it extra permissions.
+    /// addresses, local clients prefer `acl_ip` to loopback, because access rules may grant loopback extra permissions.
+    /// They fall back to loopback if this machine does not have `acl_ip`.
     pub fn register(
         listening: SocketAddr,
         acl_ip: Option<IpAddr>,

@@ -27,7 +27,7 @@ pub async fn look_up(address: &str) -> Vec<IpAddr> {
     found.map(|address| address.ip()).collect()
 }
 
-/// Whether the host in `host:port` is a machine name (see `is_machine_name`) that resolves to loopback on this machine.
+/// Whether the host in `host:port` is a machine name that resolves to loopback on this machine.
 pub async fn is_loopback_alias(address: &str) -> bool {
     address
         .rsplit_once(':')

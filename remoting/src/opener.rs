@@ -14,11 +14,11 @@ pub type OpenResult = Result<NewConnection, Arc<str>>;
 
 /// Makes the connections of a client.
 pub trait Opener: Send + Sync {
-    /// Opens a connection for `addr`. The client's requests to `addr` wait until this returns, so sending one from here
-    /// would deadlock.
+    /// Opens a connection for `addr`. The client's requests to `addr` wait until this returns, so sending such a
+    /// request from here would deadlock.
     fn open<'a>(&'a self, addr: &'a str, attempt: Attempt<'a>) -> BoxFuture<'a, OpenResult>;
 
-    /// Whether a server that runs in this same process is dialled at the [address on which it
+    /// Whether a server in this process is dialled at the [address on which it
     /// listens](crate::internal::local_address), instead of the address that it advertises.
     fn uses_local_addresses(&self) -> bool;
 }

@@ -62,14 +62,14 @@ impl Reader {
         let spare = self.buffer.capacity() - buffered;
         let missing = self.next_frame_len.saturating_sub(buffered).max(1);
         if self.next_frame_len > buffer_pool::size_of_class(buffer_pool::LARGEST_CLASS) {
-            // For a frame larger than any pooled buffer, quadruple the buffer (to at least 1 MiB) only when it is full.
-            // A peer that merely announces a large frame therefore gets no memory for it.
+            // For a frame larger than any pooled buffer, grow the buffer only when it is full. A peer that merely
+            // announces a large frame therefore gets no memory for it.
             if spare == 0 {
                 self.grow_to(self.next_frame_len.min((4 * buffered).max(1 << 20)))?;
             }
         } else if spare < missing || buffered < size / 4 && spare < size / 2 {
-            // The rest of the frame does not fit, or little room is left and the buffered bytes are cheap to copy. Move
-            // them to a fresh buffer, which is one size class larger if the frame exceeds the current size.
+            // Switch to a fresh buffer if the rest of the frame does not fit, or if little room is left and the
+            // buffered bytes are cheap to copy.
             let class = if self.next_frame_len > size {
                 self.size_class + 1
             } else {
@@ -112,8 +112,8 @@ impl Reader {
         Ok(())
     }
 
-    /// Records that a read returned `read` bytes, where `room` bytes would have fitted. A read that fills the buffer
-    /// raises the size class of later buffers, and many small reads in a row lower it.
+    /// `room` is the number of bytes that the read could have returned. A read that fills the buffer raises the size
+    /// class of later buffers, and many small reads in a row lower it.
     pub(crate) fn record_read(&mut self, read: usize, room: usize) {
         if read == room {
             self.size_class = (self.size_class + 1).min(buffer_pool::LARGEST_CLASS);

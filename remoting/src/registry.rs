@@ -1,5 +1,6 @@
 //! The registry of all connections of a server or client. A periodic sweep closes connections that are idle, whose
-//! writes have stalled, or whose peer does not complete a frame, so that connections need no timers for this.
+//! writes have stalled, or whose peer does not complete a frame. Connections therefore need no timers of their own for
+//! these limits.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -65,8 +66,8 @@ impl Registry {
             limits: self.limits.clone(),
             budgets: self.budgets.clone(),
             request_encoding: RequestEncoding::AsPeer,
-            // Servers do not limit how long a client is silent after a request: a healthy client may pause, or ignore
-            // an unknown request. Dead clients are found by missing heartbeats and by the idle timeout.
+            // Servers have no dead-peer timeout, because a healthy client may pause, or ignore an unknown request.
+            // Missing heartbeats and the idle timeout reveal dead clients.
             dead_peer_timeout: None,
             signer: None,
             latencies: None,
@@ -124,7 +125,6 @@ impl Registry {
         }
     }
 
-    /// A quarter of the shortest time limit, but from 5 ms to 5 s.
     fn sweep_interval(&self) -> Duration {
         let Limits {
             idle,

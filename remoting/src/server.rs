@@ -34,7 +34,7 @@ const BACKLOG: i32 = 1024;
 /// The initial and maximum backoff after `accept` fails, for example because the process has no file descriptors left.
 const ACCEPT_BACKOFF: (Duration, Duration) = (Duration::from_millis(5), Duration::from_secs(1));
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(5);
-/// The minimum time between warnings about gRPC clients on the wrong port, which reconnect constantly.
+/// gRPC clients on the wrong port reconnect constantly, so the warning about them is rate-limited.
 const GRPC_LOG_INTERVAL: Duration = Duration::from_secs(600);
 
 /// Addresses, limits and TLS settings of a server.
@@ -133,7 +133,7 @@ impl<S: Service> Server<S> {
         self.inner.tls.clone()
     }
 
-    /// Counts in `latencies` how long requests take.
+    /// Records the latencies of requests in `latencies`.
     pub fn measure(&self, latencies: Arc<Latencies>) {
         let _ = self.inner.latencies.set(latencies);
     }
@@ -202,8 +202,8 @@ impl ServerHandle {
         self.counters.refused.load(Ordering::Relaxed)
     }
 
-    /// Stops accepting at once. Gives each connection up to `drain` to finish its requests, and then closes those that
-    /// are still open. Returns how many connections it had to close in that way. The ports are free afterwards.
+    /// Stops accepting at once. Gives each connection up to `drain` to finish its requests, and then closes the
+    /// remaining ones by force. Returns how many it closed by force. The ports are free afterwards.
     pub async fn shutdown(&self, drain: Duration) -> usize {
         self.stop.cancel();
         let deadline = Instant::now() + drain;
@@ -226,7 +226,7 @@ impl ServerHandle {
         }
         let tasks = std::mem::take(&mut *self.tasks.lock());
         tasks.iter().for_each(JoinHandle::abort);
-        // Wait for the aborted tasks: they own the listeners, so only then are the ports free.
+        // The aborted tasks own the listeners, so the ports are free only once these tasks have ended.
         for task in tasks {
             let _ = task.await;
         }
@@ -374,7 +374,7 @@ impl<S: Service> AcceptPipe for Inner<S> {
     }
 }
 
-/// Rate-limits a log line: returns true, and records the time, if it was not logged within `interval`.
+/// Rate-limits a log line. Returns true, and records the time, if the line was not logged within `interval`.
 pub fn is_due(logged: &Mutex<Option<Instant>>, interval: Duration) -> bool {
     let mut logged = logged.lock();
     let is_due = logged.is_none_or(|last| last.elapsed() >= interval);

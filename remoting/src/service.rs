@@ -11,8 +11,8 @@ use crate::answers::Answers;
 use crate::connection::Connection;
 use crate::error::CloseReason;
 
-/// Handles the requests of a server. All requests of a connection are handled in order on the connection's task,
-/// without a task, channel or allocation for each.
+/// Handles the requests of a server. A connection's requests are handled in order on its task, so a request needs no
+/// task, channel or allocation of its own.
 pub trait Service: Send + Sync + 'static {
     /// State that the service keeps for each connection. Only one request uses it at a time.
     type Session: Send;
@@ -43,8 +43,8 @@ pub trait Service: Send + Sync + 'static {
     /// Handles one request. Must not block. Answers through `answers`: at once, in
     /// [`end_of_read`](Self::end_of_read), or later through [`Answers::later`] or [`Answers::deferred`].
     ///
-    /// `request` and its parts are slices of the read buffer (8 to 256 KiB). To keep a part for longer than this
-    /// read, copy it, or the whole buffer stays in memory.
+    /// `request` and its parts are slices of the read buffer (8 to 256 KiB). Copy a part to keep it beyond this read,
+    /// because a slice keeps the whole buffer in memory.
     fn request(&self, session: &mut Self::Session, request: Command, answers: &mut Answers<'_>);
 
     /// Called after all complete frames of one read were handled, so that the service can process the collected
@@ -57,16 +57,16 @@ pub trait Service: Send + Sync + 'static {
         std::future::ready(())
     }
 
-    /// Called after the answers of a read were offered to the socket. Use it for work that the peer need not wait for,
-    /// such as waking threads. It may be called without a read. It is not called if writing fails or the service
-    /// panics, so work that must happen also belongs in [`closed`](Self::closed), or when the session is dropped.
+    /// Called after the answers of a read were offered to the socket, and possibly without a read. Use it for work that
+    /// the peer need not wait for, such as waking threads. It is not called if writing fails or the service panics, so
+    /// essential work must also be done in [`closed`](Self::closed), or when the session is dropped.
     fn answers_written(&self, _session: &mut Self::Session) {}
 
     /// Called when the connection has ended. Nothing can be sent on it any more.
     fn closed(&self, _session: Self::Session, _connection: &Connection, _reason: &CloseReason) {}
 }
 
-/// Handles requests that servers send to a client, and learns of its connections.
+/// Handles the requests that servers send to a client, and is notified when the client's connections open and close.
 pub trait ServerRequests: Send + Sync + 'static {
     /// Handles one request of a server, as [`Service::request`].
     fn request(&self, request: Command, answers: &mut Answers<'_>);

@@ -36,7 +36,7 @@ pub(crate) fn set_reset_on_close(stream: &SocketOrPipe, resets: bool) {
         Either::Left(Stream::Tls(tls)) => tls.get_ref().0,
         Either::Right(_) => return,
     };
-    // It fails only if the connection has ended already.
+    // This fails only if the connection has already ended.
     let _ = socket2::SockRef::from(socket).set_linger(resets.then_some(std::time::Duration::ZERO));
 }
 

@@ -60,14 +60,13 @@ struct Io {
     /// The output that the socket has not accepted yet: immediate answers, and frames taken from the outbox.
     output: FrameBuffer,
     latency_recorder: LatencyRecorder,
-    /// The answers received in one read, until they are delivered to their calls, and the wakers of those calls. Both
-    /// are empty between reads, and are kept only to reuse their memory.
+    /// Scratch space for the answers of one read, and for the wakers of their calls. Both are empty between reads.
     #[expect(clippy::vec_box, reason = "each box goes on to its caller as it is")]
     received_answers: Vec<Box<Command>>,
     wakers: Vec<Waker>,
-    /// Set to the earliest deadline of a call. Made at the first call.
+    /// Set to the earliest deadline of a call. `None` until the first call.
     timer: Option<Pin<Box<Sleep>>>,
-    /// How many bytes of `output` the shared budget currently counts. `update_budget` brings this number up to date.
+    /// How many bytes of `output` the shared budget currently counts.
     budgeted_bytes: usize,
     /// Whether the stream may hold back written bytes until it is flushed.
     unflushed: bool,
@@ -334,7 +333,7 @@ impl Io {
     fn should_yield_for_batching(&mut self, connection: &Connection) -> bool {
         let shared = &connection.shared;
         let may_batch = shared.calls.len() > 1 && shared.notified.load(Ordering::Acquire);
-        // Yield at most every other time, so that the write does follow.
+        // Never yield twice in a row, or the write could be postponed forever.
         self.has_yielded = may_batch && !self.has_yielded;
         self.has_yielded
     }
@@ -376,7 +375,7 @@ impl Io {
             && connection.queued_bytes() == 0
     }
 
-    /// A server with unwritten output stops reading while that output exceeds `pause_bytes`, or while the shared budget
+    /// A server with unwritten output stops reading once that output reaches `pause_bytes`, or while the shared budget
     /// is full. During a shutdown, a connection reads only while its own calls await answers.
     fn may_read(&self, connection: &Connection) -> bool {
         if connection.shared.draining.load(Ordering::Acquire) && connection.calls() == 0 {
@@ -390,7 +389,8 @@ impl Io {
 
     fn update_budget(&mut self, connection: &Connection) {
         let unwritten = self.output.len();
-        // `Connection::take_outbox` also sets `shared.unwritten`, so it may be stale even if the budget is up to date.
+        // Store this even if the budget is up to date, because `Connection::take_outbox` may have left a stale value in
+        // `shared.unwritten`.
         connection
             .shared
             .unwritten
@@ -433,9 +433,9 @@ impl Io {
         }
     }
 
-    /// Writes the pending output, or discards it if the peer has closed the connection. That is not reported as an
-    /// error, because the socket may still hold the peer's last frames, such as one-way sends and offset commits. The
-    /// connection ends when they have been read.
+    /// Writes the pending output, or discards it if the peer has closed the connection. A closed connection is no error
+    /// here, because the socket may still hold the peer's last frames, such as one-way sends and offset commits. The
+    /// task ends when it has read them.
     fn poll_write(
         &mut self,
         connection: &Connection,
@@ -487,8 +487,8 @@ impl Io {
         self.budgeted_bytes += connection.take_outbox(&mut self.output);
     }
 
-    /// Offers the waiting bytes to the socket once, without waiting for it. Then reads and discards what has arrived:
-    /// if unread bytes are left, the kernel resets the connection and the peer may lose the last answers.
+    /// Offers the pending output to the socket once, without waiting. Then reads and discards what has arrived, because
+    /// unread bytes would make the kernel reset the connection, and the peer might lose the last answers.
     async fn flush_before_close(&mut self, connection: &Connection) {
         self.take_outbox(connection);
         poll_fn(|cx| {

@@ -35,7 +35,7 @@ impl<T> Reloadable<T> {
         Ok(Self { files, loaded })
     }
 
-    /// Calls `load` again if a file has changed. If that fails, returns the previous value.
+    /// Calls `load` again if a file has changed. Returns the previous value if loading fails.
     pub(super) fn get(&self, load: impl FnOnce() -> Result<Arc<T>, TlsError>) -> Arc<T> {
         let current_times = modification_times(&self.files);
         let (previous_times, loaded) = &mut *self.loaded.lock();
@@ -64,11 +64,11 @@ fn modification_times(files: &[PathBuf]) -> Vec<Option<SystemTime>> {
     files.iter().map(time).collect()
 }
 
-/// `setting` is the configuration key, for errors. `conversion_hint` is the error text if the file is not PEM; `FILE`
-/// in it stands for the path.
+/// `setting` is the configuration key that errors name. `conversion_hint` is the error text if the file is not PEM,
+/// with `FILE` standing for the path.
 fn read_pem(setting: &'static str, path: &Path, conversion_hint: &str) -> Result<String, TlsError> {
     let mut bytes = std::fs::read(path).map_err(|error| TlsError::file(setting, path, error))?;
-    // Keep only non-zero ASCII bytes, which is all that PEM has. This removes a byte order mark, and turns UTF-16 into
+    // Keep only non-zero ASCII bytes, because PEM has no others. This removes a byte order mark, and turns UTF-16 into
     // ASCII.
     bytes.retain(|byte| (1..0x80).contains(byte));
     let text = String::from_utf8_lossy(&bytes).replace("\r\n", "\n");
