@@ -1,5 +1,4 @@
-//! How a broker reports its disk usage: the JSON request and answer for the usage by topic, and keys in its runtime
-//! table.
+//! How a broker reports its disk usage, by topic and in its runtime table.
 
 use std::collections::BTreeMap;
 

@@ -33,9 +33,8 @@ pub const MAX_CACHED_MODULES: usize = 64;
 /// A message property, set when the message becomes a dead letter because a filter failed on it. The value is the
 /// message's attempt count at that time.
 ///
-/// Later copies of the message inherit the property, so its presence alone does not show that the filter caused the
-/// latest failure. If a copy's attempt count differs from this value, the message has since been delivered to a
-/// consumer.
+/// Later copies of the message inherit the property, so it shows that the filter caused the latest failure only if it
+/// equals the copy's attempt count. Otherwise the message has since been delivered to a consumer.
 pub const FILTER_FAILED_AT: &str = "FILTER_FAILED_AT_ATTEMPT";
 
 /// Appends a message's commit log record to `out` with the body removed, for filters that ignore bodies.

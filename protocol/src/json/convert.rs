@@ -22,7 +22,7 @@ pub trait ToJson {
         false
     }
 
-    /// Whether it is a number. Arrays of numbers are written on one line.
+    /// Whether the value is a number. Arrays of numbers are written on one line.
     fn is_number(&self) -> bool {
         false
     }
@@ -135,7 +135,7 @@ impl FromValue for String {
 }
 
 impl<T: FromValue> FromValue for Option<T> {
-    /// Never returns `Ok(None)`, because an `Option` can represent null: it is read as `Ok(Some(None))`.
+    /// Reads null as `Ok(Some(None))`, and never returns `Ok(None)`.
     fn from_value(value: &Value<'_>) -> Result<Option<Self>, BodyError> {
         Ok(Some(T::from_value(value)?))
     }
@@ -264,8 +264,8 @@ impl ToJson for bool {
 }
 
 impl ToJson for f64 {
-    /// Writes doubles as Java does: always with a fraction, and with an exponent (`1.0E10`) from ten million on and
-    /// below a thousandth. NaN and infinities are written as null.
+    /// Writes doubles as Java does: always with a fraction, and with an exponent (`1.0E10`) if the magnitude is at
+    /// least 1e7, or non-zero and below 1e-3. NaN and infinities are written as null.
     fn write(&self, writer: &mut Writer) {
         if !self.is_finite() {
             return writer.raw("null");

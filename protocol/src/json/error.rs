@@ -1,4 +1,4 @@
-//! Errors from parsing the JSON body of a request or an answer, and from converting it to a typed value.
+//! Errors from parsing a JSON body, and from converting it to a typed value.
 
 use thiserror::Error;
 

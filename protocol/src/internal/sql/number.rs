@@ -1,8 +1,8 @@
 //! Parses numbers exactly like Java's `Integer`, `Long` and `Double.valueOf`, so that SQL subscriptions match the same
 //! messages as in RocketMQ.
 
-/// Java also accepts non-ASCII decimal digits. Each script's digits are a block of ten code points. This table has each
-/// block's digit 0, within the basic multilingual plane.
+/// Java also accepts non-ASCII decimal digits, which come in blocks of ten code points. This table has the digit 0 of
+/// each block in the basic multilingual plane.
 const UNICODE_ZEROS: [u32; 36] = [
     0x0660, 0x06F0, 0x07C0, 0x0966, 0x09E6, 0x0A66, 0x0AE6, 0x0B66, 0x0BE6, 0x0C66, 0x0CE6, 0x0D66,
     0x0DE6, 0x0E50, 0x0ED0, 0x0F20, 0x1040, 0x1090, 0x17E0, 0x1810, 0x1946, 0x19D0, 0x1A80, 0x1A90,
@@ -33,7 +33,7 @@ pub(super) fn parse_long(text: &str) -> Option<i64> {
     if digits.is_empty() {
         return None;
     }
-    // Fast path: a few ASCII digits, which cannot overflow.
+    // Fast path for ASCII digits.
     if digits.len() <= MAX_SAFE_DIGITS
         && let Some(n) = digits.bytes().try_fold(0, |sum: i64, byte| {
             let digit = byte.wrapping_sub(b'0');
@@ -121,8 +121,8 @@ fn hex_magnitude(body: &str) -> Option<f64> {
     if whole.len() + fraction.len() == 0 {
         return None;
     }
-    // Collect the digits so that the value is `significand · 2^scale`. Once the significand has over 58 bits, more than
-    // a double keeps, further digits are dropped, and `sticky` records whether any was non-zero.
+    // Collect the digits so that the value is `significand · 2^scale`. Further digits are dropped once the significand
+    // has over 58 bits, which is more than a double keeps. `sticky` records whether a dropped digit was non-zero.
     let mut significand = 0u64;
     let mut scale = i64::from(exponent);
     let mut sticky = false;
@@ -154,8 +154,8 @@ fn scale_to_double(significand: u64, sticky: bool, scale: i64) -> f64 {
     if top < -1074 {
         return 0.0;
     }
-    // A normal double has 53 significant bits. A subnormal one, below 2^-1022, has one bit fewer for each power of two
-    // below that.
+    // A normal double has 53 significant bits. Below 2^-1022, a double is subnormal and loses one bit with each
+    // halving.
     let kept_bits = if top > -1021 { 53 } else { 53 - (-1021 - top) };
     let dropped = width - kept_bits;
     let (rounded, exponent) = if dropped <= 0 {

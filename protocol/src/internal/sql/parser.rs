@@ -3,9 +3,8 @@
 //!
 //! A chain of ANDs or ORs becomes one flat node, so that a long expression does not nest.
 //!
-//! Each precedence level is a method of `Parser`. From the lowest precedence to the highest, they are `or`, `and`,
-//! `equality` (`=`, `<>`, IS NULL), `comparison` (`<`, BETWEEN, IN and the like), `unary` and `primary`. The methods
-//! for syntax that only where expressions have are in `where_syntax`.
+//! Each precedence level is a method of `Parser`. From lowest to highest, they are `or`, `and`, `equality` (`=`, `<>`,
+//! IS NULL), `comparison` (`<`, BETWEEN, IN and the like), `unary` and `primary`.
 
 use std::cmp::Ordering;
 
@@ -20,7 +19,7 @@ mod where_syntax;
 
 /// An expression with at most this many levels of nesting is parsed on the caller's own stack.
 const MAX_INLINE_DEPTH: usize = 32;
-/// Stack size of the thread that parses more deeply nested expressions, in bytes.
+/// Stack size in bytes of the thread that parses deeper expressions.
 const DEEP_STACK_SIZE: usize = 32 * 1024 * 1024;
 /// Maximum depth of the left operand of BETWEEN. `x BETWEEN a AND b` is rewritten with two copies of `x`, so nested
 /// BETWEENs would grow exponentially.
@@ -96,8 +95,8 @@ impl SearchKind {
     }
 }
 
-/// The substring operators. They are not reserved words, so properties can have these names. That is unambiguous,
-/// because a name never appears in the position of an operator.
+/// These operators are not reserved words, so properties can have the same names. That is unambiguous, because a name
+/// never appears in the position of an operator.
 const SEARCH_OPERATORS: [(&str, SearchKind); 3] = [
     ("CONTAINS", SearchKind::Anywhere),
     ("STARTSWITH", SearchKind::Start),
@@ -193,7 +192,6 @@ impl Expression {
         }
     }
 
-    /// Whether this operand has a value for each element of an array.
     pub(super) fn has_wildcard(&self) -> bool {
         match self {
             Self::Negate(inner) | Self::Call(_, inner) => inner.has_wildcard(),
@@ -273,7 +271,6 @@ impl Node {
     }
 }
 
-/// A parsed expression, with the body paths that it names.
 #[derive(Debug, Clone)]
 pub(super) struct Tree {
     pub(super) root: Expression,
@@ -669,7 +666,7 @@ impl Parser<'_> {
         {
             return Err(self.semantic_error("the lower bound of BETWEEN is above the upper one"));
         }
-        // `value` is copied below, so its depth is limited. Only a condition can be nested this deeply.
+        // See `MAX_COPIED_DEPTH`. Only a condition can be nested this deeply.
         if value.depth > MAX_COPIED_DEPTH {
             return Err(self.semantic_error("BETWEEN needs a number on its left, not a condition"));
         }

@@ -1,5 +1,5 @@
-//! Stores the JSON paths of a where expression, such as `$.order.total` and `$.order.id`, in a trie: a tree in which
-//! they share the node for `$.order`. With it, one pass over a message's body finds the values of all paths.
+//! Stores the JSON paths of a where expression in a trie, so that one pass over a message's body finds the values of
+//! all paths. For example, `$.order.total` and `$.order.id` share the node for `$.order`.
 
 use std::fmt;
 
@@ -8,7 +8,8 @@ use std::fmt;
 pub(super) enum Step {
     Member(String),
     Element(usize),
-    /// `[*]`. The pass over the body stops at a wildcard. The evaluator later visits the array's elements itself.
+    /// `[*]`. The pass over the body does not follow this step, because the evaluator visits the array's elements
+    /// itself.
     Wildcard,
 }
 
@@ -33,13 +34,12 @@ pub(super) type PathId = usize;
 /// The path `$`.
 pub(super) const ROOT: PathId = 0;
 
-/// A node of the trie: one path, with links to the paths that are one step longer.
+/// One path, with links to the paths that are one step longer.
 #[derive(Debug, Clone, Default)]
 pub(super) struct PathNode {
     pub(super) parent: PathId,
     /// The step from the parent. `None` for the root.
     pub(super) step: Option<Step>,
-    /// The child for the step `[*]`.
     wildcard: Option<PathId>,
     /// Children by member name. Sorted by length first, which distinguishes most names cheaply.
     members: Vec<(String, PathId)>,

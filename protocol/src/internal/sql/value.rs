@@ -1,4 +1,4 @@
-//! The runtime values of both SQL dialects: consumers' subscriptions and where expressions.
+//! The runtime values of both SQL dialects.
 
 use std::cmp::Ordering;
 
@@ -9,7 +9,7 @@ pub(super) enum Value<'v> {
     Null,
     Bool(bool),
     Text(&'v str),
-    /// A 64-bit integer. In a where expression, only the function `LENGTH` produces it.
+    /// In a where expression, only `LENGTH` produces a `Long`.
     Long(i64),
     // `Int` and `Double` occur only in subscriptions, which use Java's number types.
     Int(i32),
@@ -42,8 +42,8 @@ impl<'v> Value<'v> {
         match (self, other) {
             (Self::Null, _) | (_, Self::Null) => None,
             _ if self.is_array_or_object() && other.is_array_or_object() => None,
-            // The property is neither "true" nor "false", or `equals` would have compared it. As in a subscription, it
-            // counts as false.
+            // The property is neither "true" nor "false", because `equals` would have compared those. It counts as
+            // false, as in a subscription.
             (Self::Property(_), Self::Bool(flag)) | (Self::Bool(flag), Self::Property(_)) => {
                 Some(!flag)
             }
@@ -53,7 +53,6 @@ impl<'v> Value<'v> {
 
     pub(super) fn number_order(self, other: Self) -> Option<Ordering> {
         match (self, other) {
-            // Convert the integer to a `Decimal`, by way of its digits, and compare that.
             (Self::Long(integer), _) => {
                 let mut digits = itoa::Buffer::new();
                 Value::Decimal(Decimal::parse(digits.format(integer))?).number_order(other)

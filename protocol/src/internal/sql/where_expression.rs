@@ -1,5 +1,4 @@
-//! Compiles and runs where expressions, such as `$.total > 100`. An operator attaches one to a consumer group and
-//! topic, and a filter server evaluates it.
+//! Compiles and runs where expressions, such as `$.total > 100`.
 
 use std::cell::{Cell, OnceCell, RefCell};
 
@@ -29,9 +28,9 @@ pub struct WhereExpression {
 }
 
 impl WhereExpression {
-    /// Compiles a new expression. Rejects a quoted name that contains a JSON escape such as `\n`, because the
-    /// backslash would be read literally. Escapes cannot be decoded instead, since filter servers of release 0.1.5
-    /// would then read the same name differently.
+    /// Compiles a new expression. Rejects a quoted name with a JSON escape such as `\n`, because the backslash would be
+    /// read literally. Decoding the escape would make the name differ from the one that filter servers of release 0.1.5
+    /// read.
     pub fn parse(text: &str) -> Result<Self, SelectorError> {
         let expression = Self::parse_attached(text)?;
         match expression.tree.escaped_name_at {
@@ -44,8 +43,8 @@ impl WhereExpression {
         }
     }
 
-    /// Compiles an expression that is already attached. Unlike `parse`, it allows such escapes, since an earlier
-    /// release may have accepted the expression.
+    /// Compiles an expression that is already attached. Unlike `parse`, it allows escapes in quoted names, because an
+    /// earlier release may have accepted them.
     pub fn parse_attached(text: &str) -> Result<Self, SelectorError> {
         if text.len() > MAX_WHERE_LENGTH {
             return Err(SelectorError::Semantic {

@@ -1,5 +1,5 @@
-//! Parses the syntax that a *where expression* has and a subscription lacks: CAST, LENGTH, LIKE, and more general forms
-//! of IN and BETWEEN. The additional keywords are not reserved, so properties can have such names.
+//! Parses the syntax that only where expressions have: CAST, LENGTH, LIKE, and more general forms of IN and BETWEEN.
+//! These keywords are not reserved, so properties can have the same names.
 
 use super::{Expression, Function, Node, Parsed, Parser, Pattern, SelectorError, Token};
 
@@ -16,7 +16,7 @@ const CAST_TYPES: [(&str, Function); 8] = [
 ];
 
 impl Parser<'_> {
-    /// Consumes the current token if it equals `word`, ignoring case. Returns whether it did.
+    /// Consumes the current token if it is `word`, ignoring case. Returns whether it did.
     pub(super) fn take_word(&mut self, word: &str) -> Result<bool, SelectorError> {
         let is_next = matches!(&self.token, Token::Name(name) if name.eq_ignore_ascii_case(word));
         if is_next {
@@ -28,7 +28,7 @@ impl Parser<'_> {
     /// Refuses a comparison with `[*]` on both sides, or one between the result of CAST or LENGTH and another type.
     pub(super) fn check_comparable(&self, left: &Node, right: &Node) -> Result<(), SelectorError> {
         let (left, right) = (&left.expression, &right.expression);
-        // With a wildcard on both sides, every pair of elements would have to be compared, which takes quadratic time.
+        // Comparing every pair of elements would take quadratic time.
         if left.has_wildcard() && right.has_wildcard() {
             return Err(self.semantic_error("only one side of a comparison can have [*]"));
         }
@@ -100,7 +100,6 @@ impl Parser<'_> {
         let mut child_depth = left.depth;
         self.enter_nesting()?;
         while values.is_empty() || self.take(&Token::Symbol(","))? {
-            // Each value is parsed like the right side of `=`.
             let value = self.equal_operand(&left)?;
             if value.expression.has_wildcard() {
                 return Err(
@@ -124,7 +123,6 @@ impl Parser<'_> {
         )
     }
 
-    /// Builds BETWEEN for a left side with `[*]`. It is true if any single element meets both bounds.
     pub(super) fn any_between(&self, left: Node, low: Node, high: Node, negated: bool) -> Parsed {
         self.check_ordered(&left, &low)?;
         self.check_ordered(&left, &high)?;
