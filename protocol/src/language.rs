@@ -61,8 +61,8 @@ const TABLE: [(Language, &str); 14] = [
 impl Language {
     /// The language that mini-MQ states in the commands it sends: `JAVA`, which every RocketMQ release knows.
     ///
-    /// The Rust client's heartbeats are an exception and say `RUST`, because brokers display a client's language from
-    /// its heartbeats. RocketMQ before 4.9.4 reads `RUST` as "no language".
+    /// The Rust client's heartbeats say `RUST` instead, because brokers take the language that they display for a
+    /// client from its heartbeats. RocketMQ before 4.9.4 reads `RUST` as "no language".
     pub const SENT: Language = Language::Java;
 
     /// Used for an unknown name.

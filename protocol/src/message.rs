@@ -1,11 +1,9 @@
 //! The record of a stored message, which is the same on the wire and on disk (`MessageDecoder` of RocketMQ 4.9.8).
 //!
-//! [`MessageView`] reads a record in place, in [`Bytes`] or in a slice ([`RecordRef`]). `check` distinguishes valid
-//! records, damaged records and other bytes. [`RecordFields`] writes a record. The messages of a batch have another
-//! form: [`crate::batch`].
+//! [`MessageView`] reads a record in place, in [`Bytes`] or in a slice ([`RecordRef`]). [`RecordFields`] writes a
+//! record. The messages of a batch have another form: [`crate::batch`].
 //!
-//! A record has up to two checksums: RocketMQ's CRC of the body, and the *seal*, a checksum of the whole record that a
-//! mini-MQ broker appends to the properties.
+//! A record has up to two checksums: RocketMQ's CRC of the body, and the seal that a mini-MQ broker appends.
 
 use std::net::{IpAddr, SocketAddr};
 

@@ -187,8 +187,7 @@ pub fn check_group(group: &str) -> Result<(), ClientNameError> {
 pub fn is_blank(text: &str) -> bool {
     text.chars().all(|character| match character {
         '\t'..='\r' | '\u{1C}'..='\u{1F}' => true,
-        // Java does not consider these as white space: no-break spaces, and "next line", which is a control character
-        // there.
+        // Java does not count "next line" and the no-break spaces as white space.
         '\u{85}' | '\u{A0}' | '\u{2007}' | '\u{202F}' => false,
         other => other.is_whitespace(),
     })
@@ -240,13 +239,13 @@ pub fn is_system_group(group: &str) -> bool {
     group.starts_with(SYSTEM_GROUP_PREFIX)
 }
 
-/// The topic from which failed messages of a group are delivered again.
+/// The name of a group's retry topic.
 #[must_use]
 pub fn retry_topic(group: &str) -> String {
     topic_of_group(RETRY_PREFIX, group)
 }
 
-/// The topic for messages that a group has failed to consume too often.
+/// The name of a group's dead-letter topic.
 #[must_use]
 pub fn dlq_topic(group: &str) -> String {
     topic_of_group(DLQ_PREFIX, group)

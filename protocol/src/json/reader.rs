@@ -1,8 +1,8 @@
 //! Parses JSON, and everything else that Java's fastjson accepts (`RemotingSerializable` of RocketMQ 4.9.8).
 //!
-//! It accepts more than JSON: keys that are numbers, objects or unquoted names; single quotes; additional commas;
-//! comments; `undefined` and `NaN` as null; Java's number suffixes, as in `1L`; the escapes `\x41`, `\'`, `\v` and `\0`
-//! to `\7`; `Set[…]`. Depth and size are limited, so a malicious text cannot exhaust stack or memory.
+//! The extensions are: keys that are numbers, objects or unquoted names; single quotes; additional commas; comments;
+//! `undefined` and `NaN` as null; Java's number suffixes, as in `1L`; the escapes `\x41`, `\'`, `\v` and `\0` to `\7`;
+//! `Set[…]`. Depth and size are limited, so a malicious text cannot exhaust stack or memory.
 
 use super::error::{JsonError, Problem};
 use super::reference;

@@ -1,14 +1,13 @@
 //! Replaces `{"$ref":"$.path"}` with the value at that path (`RemotingSerializable` of RocketMQ 4.9.8).
 //!
-//! If an object occurs twice, Java's fastjson writes the second occurrence as a reference to the first. A reference
-//! stays an unresolved [`Value::Reference`] if its target does not exist, if copying the target would exceed the
-//! limits, or if it is circular. References to the root (`$`), the parent (`..`) and the object itself (`@`) are always
-//! circular.
+//! If an object occurs twice, fastjson writes the second occurrence as a reference to the first. A [`Value::Reference`]
+//! stays unresolved if it is circular, or if its target is missing or too large to copy within the limits. References
+//! to the root (`$`), the parent (`..`) and the object itself (`@`) are always circular.
 
 use super::reader::Limits;
 use super::value::Value;
 
-/// If a text has more references than this, the rest stay unresolved.
+/// Further references stay unresolved.
 const MAX_REFERENCES: usize = 10_000;
 
 /// Replaces the references in `root`, in the order of the text.
@@ -81,14 +80,14 @@ fn value_at_mut<'v, 'a>(
     Some(value)
 }
 
-/// The depth of `value`, whose nodes are deducted from `budget`. `None` if it contains a reference or the budget is
-/// used up.
+/// Returns the depth of `value`, and deducts its nodes from `budget`. `None` if `value` contains a reference, or the
+/// budget is used up.
 fn measure_depth(value: &Value<'_>, budget: &mut usize) -> Option<usize> {
     *budget = budget.checked_sub(1)?;
     let mut deepest = 0;
     match value {
         Value::Reference(_) => return None,
-        // Charge a string by its size: as many nodes as would fill the same memory.
+        // A string costs as many nodes as would fill the same memory.
         Value::Text(text) | Value::Decimal(text) => {
             *budget = budget.checked_sub(text.len() / size_of::<Value<'_>>())?;
             return Some(0);

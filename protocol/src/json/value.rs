@@ -1,5 +1,5 @@
-//! A parsed JSON value. Members of an object are looked up as leniently as by Java's fastjson (`RemotingSerializable`
-//! of RocketMQ 4.9.8).
+//! Parsed JSON values, whose members are looked up as leniently as by fastjson (`RemotingSerializable` of RocketMQ
+//! 4.9.8).
 
 use super::error::BodyError;
 use std::borrow::Cow;
@@ -80,8 +80,8 @@ impl<'v, 'a> Members<'v, 'a> {
         self.0.iter().map(|(key, value)| (key, value))
     }
 
-    /// Finds the member with one of these names. First tries each name exactly, in the order of `names`. Then tries
-    /// them again, ignoring case, `_` and `-`. If several members have the same name, the last one counts.
+    /// Finds the member with one of these names. Tries the names in order, first exactly, and then ignoring case, `_`
+    /// and `-`. If several members have the same name, the last one counts.
     pub fn get(&self, names: &[&str]) -> Option<&'v Value<'a>> {
         let exact = |name: &str| {
             self.0

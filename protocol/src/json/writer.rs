@@ -1,5 +1,4 @@
-//! Writes standard JSON or the dialect of Java's fastjson, either compact or indented like RocketMQ's configuration
-//! files.
+//! Writes standard JSON or fastjson's dialect, either compact or indented like RocketMQ's configuration files.
 
 use super::convert::{ToJson, WriteKey};
 
@@ -10,7 +9,7 @@ pub enum Flavour {
     /// and non-ASCII characters are written as `\uXXXX`. Every Java client can read it. Go clients cannot read tables
     /// with object keys in this form.
     Standard,
-    /// What the Java library writes by default: number keys without quotes, objects as keys, and non-ASCII characters
+    /// What fastjson writes by default: number keys without quotes, objects as keys, and non-ASCII characters
     /// unescaped.
     Fastjson,
 }

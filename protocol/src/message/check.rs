@@ -1,5 +1,4 @@
-//! Distinguishes valid commit log records, damaged records and other bytes, for recovery, scans and tools (`CommitLog`
-//! of RocketMQ 4.9.8).
+//! Distinguishes valid commit log records, damaged records and other bytes (`CommitLog` of RocketMQ 4.9.8).
 
 use super::checksum::ChecksumStatus;
 use super::layout::{Layout, MessageError};
@@ -38,7 +37,7 @@ pub enum Verdict<'a> {
     },
     /// Not a record: the magic is wrong, the size is impossible, or the lengths do not add up to the size.
     ///
-    /// In the last case [`MessageError::size`] returns the size that the record states.
+    /// If only the lengths are wrong, [`MessageError::size`] returns the size that the record states.
     NotARecord(MessageError),
 }
 
@@ -135,7 +134,6 @@ pub fn check(bytes: &[u8], verify_body: VerifyBody) -> Verdict<'_> {
         None => Verdict::Whole(record),
         Some(damage) => Verdict::Damaged {
             size,
-            // With a broken seal any field may be wrong, so the record is withheld.
             record: (!damage.is_broken_seal()).then_some(record),
             damage,
         },

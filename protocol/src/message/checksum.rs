@@ -3,10 +3,10 @@
 //! The seal is the last 20 bytes of the properties: `__CRC32#`, 0x01, ten decimal digits with the least significant
 //! first, and the pair separator 0x02. The number is the CRC-32 of all bytes before these 20, without its highest bit.
 //!
-//! A broker without support for seals treats a seal as an ordinary property. When it writes a copy of a message (a
-//! retry, for example), the copy inherits a *stale* seal, which does not match its bytes. Normally that is harmless:
-//! such a broker drops the last 0x02 or appends more properties, so the stale seal is not recognised as a seal.
-//! The exception is a copy of a delayed, timed or half message: see `DEFERRED_MARKER`.
+//! A broker without support for seals treats a seal as an ordinary property. So its copies of a message, such as
+//! retries, inherit a *stale* seal, which does not match their bytes. A stale seal is normally not recognised as a
+//! seal, because such a broker drops the last 0x02 or appends more properties. For the exception, see
+//! `DEFERRED_MARKER`.
 
 use crc32fast::Hasher;
 
@@ -26,16 +26,16 @@ const FIXED_LEN: usize = SEAL_LEN - DIGITS;
 /// Three separators that precede the seal of a deferred message: a delayed, timed or half message. Property parsers
 /// skip them as empty pairs.
 ///
-/// When mini-MQ up to 0.1.4 delivers a deferred message or abandons its transaction, it writes a copy to another topic
-/// with exactly the same properties. The stale seal would make that copy look damaged. But the copy inherits this
-/// marker too, and the marker in that other topic shows that the seal is stale.
+/// When mini-MQ up to 0.1.4 delivers a deferred message or abandons its transaction, it writes a copy with exactly the
+/// same properties to another topic. The stale seal would make the copy look damaged. But the copy inherits this marker
+/// too, which in the copy's topic shows that the seal is stale.
 ///
 /// Two separators would not be enough. An ordinary record has one before its seal, and a single flipped bit could turn
 /// the preceding byte into a second one.
 const DEFERRED_MARKER: [u8; 3] = [PAIR_SEPARATOR; 3];
-/// A deferred message is sealed only if it then stays this many bytes below the size limits. When mini-MQ 0.1.4 copies
-/// a message that is still waiting to the end of the log, it appends a property. If that property did not fit, the
-/// stale seal would stay last, and the copy would look damaged.
+/// A deferred message is sealed only if it then stays this many bytes below the size limits. This leaves room for the
+/// property that mini-MQ 0.1.4 appends when it copies a waiting message to the end of the log. Without that property
+/// the stale seal would stay last, and the copy would look damaged.
 const DEFERRED_RESERVE: usize = 32;
 
 /// Up to this length, hashing a body again is faster than combining its known hash with the hash of the bytes before
@@ -65,8 +65,8 @@ impl ChecksumStatus {
         }
         let covered = record.raw().get(..record.size() - SEAL_LEN);
         let expected = encode_seal(crc32fast::hash(covered.unwrap_or_default()));
-        // The seal is stale if it was written for a deferred message, and this record is a copy of that message. Such a
-        // copy is in the message's real topic, or in the topic of abandoned transactions.
+        // A copy of a deferred message has a stale seal. Such a copy is in the message's real topic, or in the topic of
+        // abandoned transactions.
         let is_stale = || {
             before.ends_with(&DEFERRED_MARKER)
                 && (record.properties().get(name::REAL_TOPIC) == Some(record.topic())
@@ -75,8 +75,8 @@ impl ChecksumStatus {
         if *found == expected {
             Self::Valid
         } else if digits(found) == digits(&expected) || fixed_bytes == FIXED_LEN && !is_stale() {
-            // The record counts as damaged in two cases: the seal has the right digits but a wrong fixed byte, or it is
-            // well-formed and not stale but has wrong digits.
+            // Either the digits are right and a fixed byte is wrong, or the digits are wrong in a well-formed seal that
+            // is not stale.
             Self::Mismatch
         } else {
             Self::Absent
@@ -84,7 +84,7 @@ impl ChecksumStatus {
     }
 }
 
-/// A properties text without the seal at its end, and without the separators before that.
+/// Removes the seal, and the separators before it, from the end of `properties`.
 pub(super) fn strip_checksum(properties: &[u8]) -> &[u8] {
     match properties.split_last_chunk::<SEAL_LEN>() {
         Some((mut before, seal @ [.., PAIR_SEPARATOR])) if seal.starts_with(PREFIX) => {
@@ -124,8 +124,6 @@ impl RecordFields<'_> {
     /// long, or the record longer than `max_len`.
     #[must_use]
     pub fn seal_len(&self, max_len: usize) -> usize {
-        // Deferred messages get `DEFERRED_MARKER` before the seal. Others get one separator, unless their properties
-        // are empty or already end with one.
         let last = self.appended_properties.last().or(self.properties.last());
         let (separators, reserve) = match self.topic {
             SCHEDULE_TOPIC | TIMER_TOPIC | TRANS_HALF_TOPIC => {
@@ -163,8 +161,8 @@ impl RecordFields<'_> {
         Ok(len)
     }
 
-    /// The CRC-32 of `covered`, the encoded record up to the seal. A long body is not read again, since the caller
-    /// holds a lock: its precomputed hash is combined with that of the other bytes.
+    /// The CRC-32 of `covered`, the encoded record up to the seal. Uses the precomputed hash of a long body instead of
+    /// reading it again, because the caller holds a lock.
     fn crc_of(&self, covered: &[u8], body: BodyHash) -> u32 {
         let body_len = self.body.len();
         if body_len <= MAX_REHASHED_BODY {

@@ -1,4 +1,4 @@
-//! Encodes a message as a commit log record, in the V1 format of RocketMQ 4.x, into the caller's buffer.
+//! Encodes a commit log record, in the V1 format of RocketMQ 4.x.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -89,8 +89,7 @@ impl RecordFields<'_> {
     /// The length of the encoded record in bytes.
     #[must_use]
     pub fn encoded_len(&self) -> usize {
-        // `body_at(sys_flag)` is the length of the head. `MIN_RECORD_LEN` includes the shortest head, `body_at(0)`, so
-        // replace that length with this record's.
+        // `MIN_RECORD_LEN` includes the shortest head, `body_at(0)`. Replace it with this record's head.
         let fixed = MIN_RECORD_LEN - body_at(0) + body_at(self.written_sys_flag());
         fixed
             + self.body.len()

@@ -168,7 +168,7 @@ pub enum MessageError {
 }
 
 impl MessageError {
-    /// After how many bytes the next record starts, if the stated size can be trusted.
+    /// The distance to the next record in bytes, if the stated size can be trusted.
     #[must_use]
     pub fn size(&self) -> Option<usize> {
         match self {
