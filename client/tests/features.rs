@@ -241,7 +241,7 @@ async fn traces_with_long_keys_are_divided_among_messages_that_fit() {
     let producer = producer.build().await.unwrap();
     for letter in ["a", "b", "c", "d"] {
         // Two such keys exceed the limit of a message's properties.
-        let message = Message::new("keyed", "body").key(&letter.repeat(20_000));
+        let message = Message::new("keyed", "body").key(letter.repeat(20_000));
         producer.send(message).await.unwrap();
     }
     let records: Arc<Mutex<usize>> = Arc::default();
