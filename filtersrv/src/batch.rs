@@ -187,7 +187,7 @@ fn run_batch(
     );
     // Drop a spent instance now, because it may hold much memory after a large body.
     slot.take_if(|instance| instance.is_spent());
-    let has_outcome = progress.counts.received() > 0 || !matches!(end, BatchEnd::Undecided(_));
+    let has_outcome = progress.counts.evaluated() > 0 || !matches!(end, BatchEnd::Undecided(_));
     if has_outcome && let Some(Ok(first)) = split_records(body.clone()).next() {
         let failed = if let BatchEnd::Failed { offset, .. } = end {
             Some(offset)
@@ -231,7 +231,7 @@ fn evaluate_records(
             }
         };
         // The batch's time limit applies only after the first message, so that every batch makes progress.
-        if progress.counts.received() > 0 && started_at.elapsed() >= limits.batch {
+        if progress.counts.evaluated() > 0 && started_at.elapsed() >= limits.batch {
             return BatchEnd::Undecided(offset);
         }
         let mut evaluator = match filter.evaluator(slot, limits.message) {
@@ -240,7 +240,7 @@ fn evaluate_records(
         };
         let mut message_start = Instant::now();
         while let Some(Ok(view)) = &next {
-            if progress.counts.received() > 0
+            if progress.counts.evaluated() > 0
                 && message_start.duration_since(started_at) >= limits.batch
             {
                 return BatchEnd::Undecided(view.queue_offset());

@@ -15,7 +15,7 @@ pub(crate) struct BatchCounts {
 }
 
 impl BatchCounts {
-    pub(crate) fn received(&self) -> u64 {
+    pub(crate) fn evaluated(&self) -> u64 {
         self.kept + self.dropped + self.failed
     }
 }

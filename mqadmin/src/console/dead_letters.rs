@@ -40,7 +40,7 @@ fn parse_selection(fields: &Fields) -> Result<Selection, Failure> {
 pub(super) fn required_selection(fields: &Fields) -> Result<Selection, Failure> {
     let selection = parse_selection(fields)?;
     if selection.is_all() {
-        let why = "select dead letters; \"now\" in \"Stored before\" selects all";
+        let why = "select some dead letters; for all of them, type \"now\" into \"Stored before\"";
         return Err(Failure::Usage(why.to_owned()));
     }
     Ok(selection)

@@ -8,7 +8,7 @@ use crate::state::{QueueJump, QueueOffsets, jump_changes};
 use super::{GroupQueue, Positions};
 
 impl Positions {
-    /// Calls `write_targets`, which must move the group to `targets`, and records the jump.
+    /// Records that the group jumps to `targets`. `write_targets` stores them, after the old offsets have been read.
     pub(crate) fn jump<'w>(
         &self,
         writer: &mut Writer<'w, StoreLog>,
@@ -24,6 +24,7 @@ impl Positions {
         writer.write(jump_changes((group, topic), &jumps))
     }
 
+    /// Records the jump to a receiving group's first offset. The caller sets the cursor itself.
     pub(crate) fn record_receiving_start(
         &self,
         queue: GroupQueue<'_>,
@@ -34,8 +35,8 @@ impl Positions {
         self.jump(writer, (queue.group, queue.topic), &targets, |_| Ok(()))
     }
 
-    /// The ranges that the group skips if it jumps to `target`. If it has earlier skipped messages beyond `target`, a
-    /// backward jump is added, so that they no longer count as skipped.
+    /// One forward `QueueJump` for each range that the group skips on its way to `target`. If an earlier jump went
+    /// beyond `target`, a backward one follows, so that the messages after `target` no longer count as skipped.
     fn jumps_to(&self, queue: GroupQueue<'_>, target: i64) -> Vec<QueueJump> {
         let GroupQueue {
             group,
@@ -44,6 +45,7 @@ impl Positions {
         } = queue;
         let jump = |from, to| QueueJump { queue_id, from, to };
         let unfinished = self.unacknowledged_below(queue, target).unwrap_or_else(|| {
+            // The group is in pull mode.
             let position = self.known_position(group, topic, queue_id);
             let position = position.unwrap_or_else(|| self.first_offset(topic, queue_id));
             Vec::from_iter(Some(position..target))

@@ -44,6 +44,7 @@ pub(crate) struct SyncInputs {
     pub(crate) time: Duration,
     /// `haMaxTimeSlaveNotCatchup`.
     pub(crate) max_lag: Duration,
+    /// `minInSyncReplicas`, which counts the master too.
     pub(crate) min_in_sync: usize,
 }
 
@@ -217,8 +218,8 @@ impl InSync {
         let mut desired: BTreeSet<i64> = desired.map(|slave| slave.member.broker_id).collect();
         let committed = self.committed.as_mut()?;
         // A new master keeps the committed slaves in the set until they have had time to connect, unless they are
-        // shutting down. It does so only if the set has a slave to spare. Without a spare, sends would wait for an
-        // absent slave, although a slave outside the set may be ready to replace it.
+        // shutting down. It does so only if the set has a slave to spare (`min_in_sync` counts the master). Otherwise
+        // sends would wait for an absent slave, although a slave outside the set may be ready to replace it.
         if !self.is_connect_grace_over && committed.slaves.len() >= min_in_sync {
             let leaves = |id: &&i64| {
                 self.slaves
@@ -441,7 +442,7 @@ mod tests {
         assert_eq!(set.replicated_offset(1), 65, "the slower one decides");
         set.record_ack(A, 60, &at(50, 70));
         assert_eq!(set.replicated_offset(1), 65, "it never goes back");
-        assert_eq!(members(&set), [2], "it lost its end");
+        assert_eq!(members(&set), [2], "A has lost the end of its log");
     }
 
     #[test]
@@ -449,7 +450,7 @@ mod tests {
         let mut set = InSync::default();
         set.record_ack(A, 10, &at(0, 1000));
         assert_eq!(set.confirmed_limit(1), None);
-        // It has what was there 200 ms ago, and then 100 ms ago.
+        // The slave lags by 200 ms at its next acknowledgement, and by 100 ms at the one after.
         set.record_ack(A, 1000, &at(200, 2000));
         assert_eq!(set.confirmed_limit(1), None);
         set.record_ack(A, 2000, &at(300, 3000));
@@ -470,7 +471,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slave_joins_under_load_if_it_lags_only_by_syncs_as_slow_as_its_masters() {
+    fn a_slave_joins_under_load_if_slow_syncs_at_the_master_explain_its_lag() {
         for (sync_ms, joins) in [(1, false), (250, true)] {
             let mut set = InSync::default();
             set.set_sync_time(Duration::from_millis(sync_ms));
@@ -515,10 +516,10 @@ mod tests {
         set.record_ack(A, 60, &at(20, 60));
         set.record_ack(B, 60, &at(30, 60));
         assert_eq!((set.confirmed_limit(1), members(&set)), (Some(60), vec![1]));
-        // One keeps up, and lacks confirmed messages.
+        // Slave 3 keeps up, but lacks confirmed messages.
         set.record_ack(member(3), 50, &at(32, 60));
         assert_eq!(set.propose(1), Some((4, ids(&[1, 2]))));
-        // Both are late. They count, and the same proposal is repeated.
+        // Slaves 1 and 2 are late. They still count, and the same proposal is repeated.
         set.update(&at(2_000, 70));
         assert_eq!(
             (set.confirmed_limit(1), set.replicated_offset(1)),

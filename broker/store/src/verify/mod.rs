@@ -290,7 +290,7 @@ impl StoreReader {
         self.layout.log.first().map_or(0, |file| file.base)
     }
 
-    /// Uses the same scan as a broker's recovery, so that both agree on what is damaged and where the log ends.
+    /// Uses the same scan as a broker's recovery, so that both agree on what is damaged.
     fn scan(
         &self,
         verifier: &mut Verifier<'_>,
@@ -319,8 +319,8 @@ impl StoreReader {
                 }
                 None => Vec::new(),
             },
-            // Assume no torn tail, so that all damage is reported, even beyond the offset at which a broker's recovery
-            // would truncate the log.
+            // Under this rule, any damage before an intact record is reported, even where a broker's recovery would
+            // take it for a torn tail and truncate the log.
             tail: TailRule::UNKNOWN,
             before_rewind: &|_| Ok(()),
         };

@@ -19,6 +19,7 @@ pub(super) async fn newest(
 ) -> Result<Found<Delivery>, Failure> {
     let max_matches =
         check_range(count, &(1..=MAX_LAST)).map_err(|error| error.for_option("--last"))?;
+    // A search begins at the newest message. This one examines as many as it needs for its matches.
     let search = Search {
         queues: &readable_queues(cx, topic).await?,
         selection,
@@ -26,5 +27,6 @@ pub(super) async fn newest(
         limit: i64::MAX,
         resume: "",
     };
-    search.run(cx, |message| message, |_, _| true).await
+    let always_continue = |_, _| true;
+    search.run(cx, |message| message, always_continue).await
 }
