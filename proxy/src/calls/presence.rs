@@ -34,6 +34,7 @@ impl Call {
             let topic_masters = self.masters().await;
             masters.retain(|address| !topic_masters.contains(address));
         }
+        // A background request must not keep the slot alive.
         let call = self.without_slot().with_timeout(short_timeout);
         join_all(
             masters

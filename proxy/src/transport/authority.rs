@@ -20,9 +20,7 @@ const PRIORITY_LEN: usize = 5;
 
 // RFC 7541, section 5.2 and the appendices.
 const HUFFMAN: u8 = 0x80;
-/// The value's Huffman flag is cleared, so the server may see a shorter value than the client meant. That is harmless
-/// for HPACK's dynamic table: a smaller entry only makes the server evict old entries later than the client does.
-/// Indexes count from the newest entry, so both sides still agree on them.
+/// The index of `:authority` in HPACK's static table.
 const AUTHORITY_INDEX: usize = 1;
 const AUTHORITY: &[u8] = b":authority";
 const AUTHORITY_IN_HUFFMAN: &[u8] = b"\xB8\x3B\x53\x39\xEC\x32\x7D\x7F";
