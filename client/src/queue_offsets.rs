@@ -38,6 +38,7 @@ impl Core {
         header_of(&addr, &self.call(&addr, request, timeout).await?)
     }
 
+    /// The offset after the queue's last message.
     pub(crate) async fn max_offset(
         &self,
         source: OffsetSource,

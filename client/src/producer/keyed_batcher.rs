@@ -99,6 +99,7 @@ pub(super) async fn send(
         .clone();
     let (result_sender, receipt) = oneshot::channel();
     let enqueue = async {
+        // This fair lock keeps a topic's sends in order while they wait for a route or for capacity.
         // Without `unconstrained`, a task that has used up tokio's cooperative budget would yield before it queues for
         // the lock, and a later send could overtake it.
         let _guard = unconstrained(admission_lock.lock()).await;

@@ -220,7 +220,8 @@ impl Preallocator {
         self.space_limit.load(Ordering::Relaxed)
     }
 
-    /// The refusal for an append that would use the disk's reserve.
+    /// The refusal for an append that would use the disk's reserve, which is kept for the records that must be
+    /// rewritten before the oldest file can be deleted.
     pub(crate) fn no_space_refusal(&self, file: &LogFile) -> Arc<Refusal> {
         let known = self.state.lock().spare_refusal.clone();
         known.unwrap_or_else(|| {

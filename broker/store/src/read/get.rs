@@ -237,7 +237,7 @@ impl Reader {
     }
 
     /// The result if no entry was read. `next` is the consumer's corrected offset, which is ignored with
-    /// `keep_wrong_offsets`.
+    /// `keep_wrong_offsets`, because a slave may lag behind its master.
     fn empty_result(
         &self,
         request: &GetRequest<'_>,
