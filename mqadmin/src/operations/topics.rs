@@ -212,6 +212,7 @@ impl TopicUpdate<'_> {
                 .transpose()?,
             ..*self
         };
+        // `None` without a catalog, or for a kind of topic that has no placements.
         match PlacedTopic::read(cx, target, self.name).await? {
             Some(before) => update.run_in_catalog(cx, target, &before).await,
             None => update.run_at_each_master(cx, target).await,

@@ -269,6 +269,7 @@ impl CatalogServer {
         proposal: &Proposal,
     ) -> Result<Accepted, Refusal> {
         let catalogs = log.catalogs().borrow();
+        // If a set is ahead, the name servers have lost changes, and must not reuse their revision numbers.
         if let Some(version) = catalogs.version(cluster) {
             self.followers
                 .borrow()

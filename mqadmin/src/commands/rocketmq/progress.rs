@@ -236,6 +236,7 @@ async fn progress_of_all(cx: &Context, args: &ConsumerProgressArgs) -> Outcome {
             plain_cell(row.lag_messages)
         }),
     ];
+    // With `false`, these columns appear only in JSON.
     columns.extend(lag_details(false));
     Ok(Report::default()
         .columns(&groups, &columns)

@@ -112,6 +112,7 @@ pub(crate) async fn resize_to(
                 .iter()
                 .map(|(set, topic)| (set.clone(), Placement::of(topic))),
         );
+        // `true`: pause sends during the switch.
         TopicMove::new(session, topic, entry, to, true)
     });
     resized
