@@ -264,7 +264,7 @@ impl Replication {
                 self.apply_event(replacement).await?;
             }
             // A broker that has lost acknowledged records may have to decline its election, so the state machine must
-            // know of any loss.
+            // know of any loss. A new epoch is saved first, so that the broker cannot begin it again after a restart.
             let epochs = self.store.log_store().epochs();
             let is_intact = epochs.is_none_or(|epoch_state| epoch_state.intact)
                 && self.log.unrepaired_damage().is_none();

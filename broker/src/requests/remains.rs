@@ -26,7 +26,7 @@ const HOUR_MS: i64 = 3_600_000;
 /// For each topic to count, the lowest queue id that is counted.
 type FirstQueues = BTreeMap<String, i32>;
 
-/// Answers with the counts by kind, topic and group.
+/// Answers with the counts by kind, topic and group. An item's `ends_ms` is when its last message is due or expires.
 pub(super) fn count(broker: &Arc<Broker>, request: &Command) -> Handled {
     broker.log.refuse_on_slave()?;
     let query = RemainsQuery::from_json(&request.body).map_err(Refusal::invalid_query)?;

@@ -84,7 +84,7 @@ impl SettingChange {
             _ => success(request),
         };
         let sender = AuthorizedRequest::new(request, rights);
-        // Only the catalog can change other sets. If there is no catalog, `write_to_catalog` refuses the request.
+        // Only the catalog can change other sets. Without one, `write_to_catalog` refuses a request that names them.
         let names_other_sets = matches!(
             self,
             Self::Topics { sets: Some(_), .. }

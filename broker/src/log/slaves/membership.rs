@@ -31,7 +31,7 @@ impl Slaves {
         });
     }
 
-    /// `slaves` holds their `brokerId`s.
+    /// `slaves` holds the `brokerId`s of the committed in-sync slaves.
     pub(crate) fn apply_committed(&self, version: i64, slaves: BTreeSet<i64>) {
         self.update_in_sync_set(|state| state.gate.in_sync().apply_committed(version, slaves));
     }

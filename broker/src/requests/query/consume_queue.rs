@@ -1,7 +1,7 @@
 //! The debugging request that lists the raw entries of a consume queue.
 //!
 //! With `enableConsumeQueueExt`, an entry may point to an *extension unit* in a separate file, which holds the tag hash
-//! and the stored bits.
+//! and a Bloom filter bit map of the groups whose SQL filters match the message.
 
 use std::sync::Arc;
 
