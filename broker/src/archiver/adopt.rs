@@ -174,6 +174,7 @@ impl Archiver {
                 .take(free_slots)
                 .map(|object| (object.upload_id, end)),
         );
+        // Restart the grace periods.
         manifest.expired.clear();
         Ok(abandoned.count() as i64)
     }

@@ -163,7 +163,7 @@ impl Archiver {
         manifest.purged = entry
             .purged
             .unwrap_or_else(|| manifest.low_watermark.clone());
-        // Raise `gone_below` past the retired segments that precede the first listed one.
+        // A restore ignores segments below `gone_below`. Raise it past the retired ones before the first listed one.
         let first_listed = entry
             .segments
             .first()
@@ -176,6 +176,7 @@ impl Archiver {
         // may come from a previous owner of the archive, whose log went further.
         manifest.gone_below = gone.max(manifest.purged.below).min(first_listed);
         let live = self.reads.unexpired(topic, &entry.segments).segments;
+        // No gap between neighbours would reveal the loss of the first or the last segment.
         manifest.boundary_segments = live
             .first()
             .into_iter()

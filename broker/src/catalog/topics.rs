@@ -1,4 +1,5 @@
 //! Applies the topic entries of the catalog to the topic table, and exports the table as entries.
+//! An entry's changes stay in the `Batch` even if applying it fails.
 //!
 //! If this set has a topic whose entry does not list the set, `apply_topic` keeps the local placement and notes the
 //! topic in `batch.unplaced`. Later, `add_unlisted_placement` adds that placement to the catalog.

@@ -54,6 +54,7 @@ impl Catalog {
     }
 
     /// Whether a set that has not joined yet can replace its users with the catalog's without losing local changes.
+    /// Doing so early locks out deleted administrators.
     pub(super) fn may_adopt_users_before_join(&self, catalog: &Version) -> bool {
         let Some(local_users) = self.replication.users.as_ref().map(|users| users.active()) else {
             return false;

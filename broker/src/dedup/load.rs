@@ -1,4 +1,5 @@
 //! Loads new deduplication windows from the consume queues, newest message first and a chunk at a time.
+//! After a read error, a window may miss duplicates.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -285,6 +285,7 @@ impl Replication {
             newest_epoch: epoch_state.newest_seen,
             log_epoch: epoch_state.last_epoch(end),
             log_end: end.get(),
+            // False if a power cut may have removed the end of the log.
             intact: epoch_state.intact,
             electable: self.role.files.is_electable()
                 && !self.role.is_stopping.load(Ordering::Relaxed)

@@ -88,7 +88,7 @@ pub(super) fn start_offset(requested: i64, log: LogState) -> Result<i64, BadOffs
         _ if requested < first => Err(BadOffset::Deleted { requested, first }),
         // This broker did not have the slave's last bytes at startup, and has not sent them since, so they may be
         // messages that it lost in a crash. Offset 1 is exempt, because an empty mini-MQ slave requests it to get the
-        // whole log.
+        // whole log, whose first byte is always 0.
         _ if requested > end_at_start.max(sent_before).max(1) => Err(BadOffset::MayHaveDiverged {
             requested,
             end_at_start,

@@ -1,4 +1,4 @@
-//! Creates a group's dead letters, and tracks which of them are handled.
+//! Creates a group's dead letters, and tracks which of them are *handled*: replayed or discarded.
 //!
 //! The handled dead letters are stored as ranges of queue offsets. The ranges reuse the consumer offset table, which
 //! maps (group, topic, queue id) to an offset: under the reserved `HANDLED_GROUP`, a range's start is stored as the
