@@ -1,7 +1,7 @@
 //! Which files are deleted when, and when messages are refused.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use minimq_store::internal::disk_warning;
@@ -269,6 +269,32 @@ fn above_the_threshold_messages_are_refused_with_path_and_reason_until_there_is_
     outcomes.clear();
     store.append_blocking(&[message("t", 0, b"taken", "")], &mut outcomes);
     outcomes[0].as_ref().unwrap();
+}
+
+#[test]
+fn an_older_check_of_the_disks_does_not_undo_a_newer_one() {
+    let disk = SimulatedDisk::new();
+    let mut config = small_config("/s");
+    config.disk_space_warning_level_ratio = 90;
+    let store =
+        Store::open_on(&config, Arc::new(disk.clone()), StoreClock::System, |_| {}).unwrap();
+    let is_done = AtomicBool::new(false);
+    let wrong_round = std::thread::scope(|scope| {
+        scope.spawn(|| {
+            while !is_done.load(Ordering::Relaxed) {
+                store.cleaner().check_disks();
+            }
+        });
+        let wrong_round = (0..200_000).find(|round| {
+            let is_full = round % 2 == 0;
+            disk.set_reserved(if is_full { 1 << 40 } else { 0 });
+            store.cleaner().check_disks();
+            store.log_store().gate().is_disk_full() != is_full
+        });
+        is_done.store(true, Ordering::Relaxed);
+        wrong_round
+    });
+    assert_eq!(wrong_round, None);
 }
 
 fn used_bytes(disk: &SimulatedDisk) -> u64 {

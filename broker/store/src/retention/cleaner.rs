@@ -73,6 +73,8 @@ pub struct Cleaner {
     deletable_below: AtomicI64,
     /// Start of the log when queues and index were last cleaned.
     cleaned_to: Mutex<i64>,
+    /// Held during a check of the disks, so that an older measurement cannot overwrite the result of a newer one.
+    checking: Mutex<()>,
     warning: Mutex<Option<String>>,
     stop: AtomicBool,
     wakeup: Signal,
@@ -132,6 +134,7 @@ impl Cleaner {
             kept_from: AtomicI64::new(i64::MAX),
             is_held_back: AtomicBool::new(false),
             deletable_below: AtomicI64::new(0),
+            checking: Mutex::default(),
             warning: Mutex::default(),
             stop: AtomicBool::new(false),
             wakeup: Signal::default(),
@@ -227,6 +230,7 @@ impl Cleaner {
 
     /// Checks the disks, and makes the gate refuse or accept messages accordingly.
     pub fn check_disks(&self) -> Verdict {
+        let _checking = self.checking.lock();
         let (settings, disks) = (self.settings(), self.disk_use());
         self.set_warning(
             settings
