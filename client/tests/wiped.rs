@@ -3,8 +3,11 @@
 use std::time::Instant;
 
 use futures_util::future::join_all;
+use minimq_client::MessageQueue;
+use minimq_protocol::code::request;
 
 use crate::support::applications::writing;
+use crate::support::fake::{Fake, STORED_MS};
 use crate::support::kinds::Member;
 use crate::support::scene::Scene;
 use crate::support::{Seen, WAIT};
@@ -103,4 +106,38 @@ async fn after_a_restore_consumers_get_what_has_replaced_messages_that_they_neve
     for member in &members {
         member.gets(NEW).await;
     }
+}
+
+/// A restored broker may answer a pull from the point at which it lost messages. The client has not checked the queue
+/// beforehand if that broker is a slave, or if the pull has opened a new connection.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_answer_with_new_messages_at_old_offsets_rewinds_the_consumer() {
+    let fake = Fake::start("broker-a").await;
+    let client = fake.client().await;
+    let queue = MessageQueue::new("t", "broker-a", 0);
+    let consumer = client.pull_consumer("readers").assign([queue]);
+    let consumer = consumer.start().await.unwrap();
+    let poll = async || {
+        let polled = consumer.poll(WAIT.0).await.unwrap();
+        Vec::from_iter(polled.iter().map(|message| message.body().to_vec()))
+    };
+    fake.deliver("t", &["a", "b"]).await;
+    assert_eq!(poll().await, [b"a", b"b"]);
+
+    // A message that is only repeated is left out.
+    fake.deliver_from("t", Some(1), STORED_MS, &["b", "c"])
+        .await;
+    assert_eq!(poll().await, [b"c"]);
+
+    let (restored_ms, new) = (STORED_MS + 1, ["x", "y", "z"]);
+    fake.deliver_from("t", Some(1), restored_ms, &new).await;
+    let rewound = fake.first("a pull from offset 1", request::PULL_MESSAGE, |pull| {
+        pull.ext.get("queueOffset") == Some("1")
+    });
+    let answer_again = async {
+        rewound.await;
+        fake.deliver_from("t", Some(1), restored_ms, &new).await;
+    };
+    let (polled, ()) = tokio::join!(poll(), answer_again);
+    assert_eq!(polled, [b"x", b"y", b"z"]);
 }

@@ -27,6 +27,9 @@ use tokio::sync::oneshot;
 
 use super::WAIT;
 
+/// The store time of the messages that [`Fake::deliver`] makes.
+pub const STORED_MS: i64 = 1_700_000_000_001;
+
 pub enum Reply {
     /// With its default answer.
     Usual,
@@ -241,6 +244,18 @@ impl Fake {
     /// Answers the held pull of the topic's queue 0 with messages that have these bodies. Waits for a pull if there is
     /// none.
     pub async fn deliver(&self, topic: &str, bodies: &[&str]) {
+        self.deliver_from(topic, None, STORED_MS, bodies).await;
+    }
+
+    /// As [`Self::deliver`], for messages with this store time. With `first_offset`, they begin there, and not at the
+    /// offset of the pull.
+    pub async fn deliver_from(
+        &self,
+        topic: &str,
+        first_offset: Option<i64>,
+        stored_ms: i64,
+        bodies: &[&str],
+    ) {
         let own = |(pull, _): &(Command, Responder)| {
             pull.ext.get("topic") == Some(topic) && pull.ext.get("queueId") == Some("0")
         };
@@ -249,10 +264,11 @@ impl Fake {
             .await;
         let at = find().unwrap();
         let (pull, responder) = self.state.held.lock().swap_remove(at);
-        let offset: i64 = pull.ext.get("queueOffset").unwrap().parse().unwrap();
+        let offset =
+            first_offset.unwrap_or_else(|| pull.ext.get("queueOffset").unwrap().parse().unwrap());
         let records: Vec<u8> = (offset..)
             .zip(bodies)
-            .flat_map(|(offset, body)| record(topic, offset, body))
+            .flat_map(|(offset, body)| record(topic, offset, stored_ms, body))
             .collect();
         let next = offset + i64::try_from(bodies.len()).unwrap();
         let answer =
@@ -287,7 +303,7 @@ impl Fake {
     }
 }
 
-fn record(topic: &str, offset: i64, body: &str) -> Vec<u8> {
+fn record(topic: &str, offset: i64, stored_ms: i64, body: &str) -> Vec<u8> {
     let host = SocketAddr::from(([127, 0, 0, 1], 1));
     let fields = RecordFields {
         topic,
@@ -298,7 +314,7 @@ fn record(topic: &str, offset: i64, body: &str) -> Vec<u8> {
         sys_flag: 0,
         born_timestamp: 1_700_000_000_000,
         born_host: host,
-        store_timestamp: 1_700_000_000_001,
+        store_timestamp: stored_ms,
         store_host: host,
         reconsume_times: 0,
         prepared_transaction_offset: 0,

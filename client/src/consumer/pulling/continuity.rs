@@ -4,6 +4,9 @@
 //!
 //! Each of these events closes the connection to the master, so the queue is checked once for each new connection. The
 //! queue has diverged if an offset that was already read now holds a message with a later store time.
+//!
+//! A pull can miss that check, because it goes to a slave or opens a new connection itself. A mini-MQ broker then
+//! answers from the point of divergence, so the first message of each answer is checked too.
 
 use minimq_protocol::Command;
 use minimq_protocol::body::MessageQueue;
@@ -80,6 +83,14 @@ impl Continuity {
                 time_ms: now_ms(),
             };
         }
+    }
+
+    /// Whether a message with this offset and store time shows that the queue has diverged.
+    pub(super) fn is_broken_by(&self, offset: i64, stored_ms: i64) -> bool {
+        let Checkpoints { pulled, skipped } = *self.checkpoints.lock();
+        [pulled, skipped]
+            .iter()
+            .any(|checkpoint| offset < checkpoint.offset && stored_ms > checkpoint.time_ms)
     }
 
     /// Returns the offset at which the master's queue diverges from what was read, or `None` if no divergence is found.

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use minimq_protocol::body::{MessageQueue, ProcessQueueInfo};
+use minimq_protocol::message::MessageView;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -299,6 +300,18 @@ impl AssignedQueue {
         Ok(divergence_offset
             .inspect(|offset| self.correct_offset(*offset, 0))
             .is_none())
+    }
+
+    /// As `verify_continuity`, judging by the first message of a pull's answer.
+    pub(super) fn verify_answer(&self, first: &MessageView) -> bool {
+        let offset = first.queue_offset();
+        let has_diverged = self
+            .continuity
+            .is_broken_by(offset, first.store_timestamp());
+        if has_diverged {
+            self.correct_offset(offset, 0);
+        }
+        !has_diverged
     }
 
     /// Freezes the committable offset, and frees the messages. Returns the final phase.

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{OWN_FILTER, PullMessageRequest, PullMessageResponse};
+use minimq_protocol::message::split_records;
 use minimq_protocol::sys_flag::pull;
 use tokio::time::Instant;
 
@@ -105,6 +106,12 @@ impl Pull<'_> {
         } else {
             self.call(broker.addr, request, has_alternative).await?
         };
+        if let PullOutcome::Records(_, records) = &pulled
+            && let Some(Ok(first)) = split_records(records.clone()).next()
+            && !self.queue.verify_answer(&first)
+        {
+            return Ok(PullOutcome::TryAgain);
+        }
         match (
             self.subscription,
             self.membership().subscription(self.topic()),
