@@ -367,14 +367,16 @@ impl World {
         }
     }
 
-    /// Whether all in-sync brokers before `epoch` have lost messages. In that case the longest log is elected, even
-    /// that of a broker which was not in sync.
+    /// Whether all in-sync brokers had lost messages at an election since the previous master. In that case the longest
+    /// log is elected, even that of a broker which was not in sync. There can be several elections, because an elected
+    /// broker may be killed before it becomes master.
     fn all_in_sync_lost_messages_before(&self, epoch: i64) -> bool {
-        let before = self.history.iter().rfind(|set| set.epoch < epoch);
-        before.is_some_and(|set| {
-            let has_lost = |id: &i64| self.brokers[*id as usize].disk.may_lack_messages;
-            !set.in_sync.is_empty() && set.in_sync.iter().all(has_lost)
-        })
+        let previous_master = self.masters.range(..epoch).next_back();
+        let previous_epoch = previous_master.map_or(0, |(epoch, _)| *epoch);
+        let has_lost = |id: &i64| self.brokers[*id as usize].disk.may_lack_messages;
+        (previous_epoch..epoch)
+            .filter_map(|ended| self.history.iter().rfind(|set| set.epoch == ended))
+            .any(|set| !set.in_sync.is_empty() && set.in_sync.iter().all(has_lost))
     }
 
     fn begin_as_master(&mut self, id: usize) {
@@ -663,4 +665,25 @@ fn elected_masters_never_acknowledge_beside_each_other_and_lose_nothing() {
         "{schedules} schedules: {acknowledged} records acknowledged, {elected} masters elected"
     );
     assert!(elected as u64 > schedules && acknowledged as u64 > schedules);
+}
+
+#[test]
+fn only_the_next_master_is_excused_for_what_all_in_sync_brokers_lost() {
+    let mut world = World::new(0);
+    // Broker 0 is master alone, and loses its page cache. Broker 2 is then elected twice.
+    for (epoch, master) in [(1, 0), (2, 2), (3, 2)] {
+        world.history.push(BrokerSet {
+            epoch,
+            in_sync: BTreeSet::from([master]),
+            ..BrokerSet::default()
+        });
+    }
+    world.masters.insert(1, 0);
+    world.brokers[0].disk.may_lack_messages = true;
+    assert!(
+        world.all_in_sync_lost_messages_before(3),
+        "nobody was master in epoch 2"
+    );
+    world.masters.insert(2, 2);
+    assert!(!world.all_in_sync_lost_messages_before(3));
 }
